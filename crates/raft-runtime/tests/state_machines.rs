@@ -127,14 +127,39 @@ async fn a_node_that_joins_answers_nothing_until_the_leader_has_confirmed_its_da
 
 #[tokio::test]
 async fn a_state_machine_that_hangs_is_reported_and_does_not_hold_up_the_shutdown() {
-    let (_release, released) = mpsc::channel::<()>();
+    let (directory, (_release, released)) = (tempfile::tempdir().unwrap(), mpsc::channel::<()>());
     let released = Mutex::new(released);
     let database = Database::calling(move || _ = released.lock().unwrap().recv());
-    let node = alone(&database).operation_timeout(Duration::from_millis(300)).start().unwrap();
+    let node = alone(&database).storage(FileStorage::open(directory.path()).unwrap());
+    let node = node.operation_timeout(Duration::from_millis(300)).start().unwrap();
     while !node.troubles().contains(&Trouble::StateMachineHangs) {
         node.propose("x").await.unwrap_err();
     }
     node.shutdown().await;
+    assert!(FileStorage::open(directory.path()).is_err(), "the call may still write");
+}
+
+#[tokio::test]
+async fn a_long_batch_of_short_commands_is_no_hang_and_a_shutdown_waits_for_it() {
+    let (sender, mut begun) = unbounded_channel();
+    let database = Database::calling(move || {
+        _ = sender.send(());
+        std::thread::park_timeout(Duration::from_millis(10));
+    });
+    let node = alone(&database).operation_timeout(Duration::from_secs(1)).start().unwrap();
+    while node.barrier(Linearizable).await.is_err() {}
+    let stop = async {
+        begun.recv().await;
+        node.shutdown().await;
+    };
+    tokio::join!(node.propose_all(vec!["x"; 300]), stop);
+    let at_shutdown = database.query(&[]).len();
+    drop(database);
+    let mut calls = 1;
+    while begun.recv().await.is_some() {
+        calls += 1;
+    }
+    assert_eq!((at_shutdown, node.troubles()), (calls, Vec::new()));
 }
 
 #[tokio::test]

@@ -16,6 +16,8 @@ mod position;
 mod split;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use raft_core::codec::put_varint;
@@ -47,6 +49,17 @@ pub struct Applier {
     new_groups: Vec<NewGroup>,
     waiting: BTreeMap<Index, Vec<(Ticket, Query)>>,
     is_verified: bool,
+    pulse: Arc<Pulse>,
+}
+
+/// How another thread sees that an applier gets on within a batch, and ends that batch.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Pulse {
+    /// The index of the entry that was begun last.
+    pub entry: AtomicU64,
+    /// Set when the host no longer waits, so that no further entry is applied.
+    pub is_abandoned: AtomicBool,
 }
 
 /// What a read returns once its index is applied.
@@ -87,7 +100,13 @@ impl Applier {
             new_groups: Vec::new(),
             waiting: BTreeMap::new(),
             is_verified: false,
+            pulse: Arc::default(),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn pulse(&self) -> Arc<Pulse> {
+        Arc::clone(&self.pulse)
     }
 
     /// Whether payloads were compared with their checksums already
@@ -259,6 +278,10 @@ impl Applier {
             if id.index > self.reached.index {
                 assert!(id.index == self.reached.index.next(), "entries are applied without gaps");
                 self.compare_entry(id, ticket.is_some())?;
+                self.pulse.entry.store(id.index.get(), Ordering::Relaxed);
+                if self.pulse.is_abandoned.load(Ordering::Relaxed) {
+                    return Err(FatalError::new("its node has stopped"));
+                }
                 let awaited = if ticket.is_some() { Awaited::Yes } else { Awaited::No };
                 Execution { id, answer: bytes } = self.execute(entry, awaited)?;
                 self.reached = entry.id;

@@ -79,6 +79,8 @@ mod seal;
 mod snapshot;
 mod storage;
 
+#[doc(hidden)]
+pub use self::applier::Pulse;
 pub use self::applier::{Answer, Applier, NewGroup, Query, Split, SplitRefusal, SplitStep};
 pub use self::bootstrap::{BootstrapError, FIRST, begin_history, bootstrap, bootstrap_group};
 pub use self::error::{Corruption, RuleError, StorageError};

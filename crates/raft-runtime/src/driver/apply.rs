@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use raft_core::{
     Apply, Capture, FatalError, GroupId, Index, Restore, SnapshotError, SnapshotSource, Ticket,
     Time,
 };
-use raft_storage::{Answer, Applier, Query, SnapshotManager, SnapshotWork};
+use raft_storage::{Answer, Applier, Pulse, Query, SnapshotManager, SnapshotWork};
 
 use crate::clock::Clock;
 use crate::driver::pool::Pool;
@@ -75,8 +75,10 @@ struct PoolQueue {
     /// itself.
     pending: AtomicUsize,
     worker: Mutex<Worker>,
-    /// When the present job began, in nanoseconds; zero if there is none that should be short.
-    busy_since: AtomicU64,
+    /// Number of finished jobs.
+    done: AtomicUsize,
+    is_loading: AtomicBool,
+    pulse: Arc<Pulse>,
 }
 
 /// The main loop applies quick entries itself if they take at most this long, estimated from
@@ -93,6 +95,7 @@ impl Application {
         ApplySettings { pool, backlog_bytes_max, registry }: ApplySettings,
     ) -> Self {
         let (id, span) = (group.id, group.span.clone());
+        let pulse = applier.pulse();
         let worker = Worker {
             applier,
             group,
@@ -110,8 +113,8 @@ impl Application {
             has_failed: false,
         };
         let (jobs, pending) = (Mutex::default(), AtomicUsize::new(0));
-        let (worker, busy_since) = (Mutex::new(worker), AtomicU64::new(0));
-        let queue = Arc::new(PoolQueue { jobs, pending, worker, busy_since });
+        let (worker, done, is_loading) = (Mutex::new(worker), 0.into(), false.into());
+        let queue = Arc::new(PoolQueue { jobs, pending, worker, done, is_loading, pulse });
         Self { group: id, span, queue, manager, pool }
     }
 
@@ -134,10 +137,11 @@ impl Application {
         }
     }
 
-    /// When the job began that the state machine works on, unless it loads a snapshot.
-    pub(crate) fn busy_since(&self) -> Option<Time> {
-        let nanos = self.queue.busy_since.load(Ordering::Relaxed);
-        (nanos > 0).then(|| Time::from_nanos(nanos))
+    /// A value that changes with each call of the state machine. `None` while it is idle, or loads
+    /// a snapshot, which may take any time.
+    pub(crate) fn progress(&self) -> Option<Progress> {
+        let (queue, order) = (&self.queue, Ordering::Relaxed);
+        (queue.pending.load(order) > 0 && !queue.is_loading.load(order)).then(|| queue.progress())
     }
 
     /// Opens the snapshot immediately: until it is restored, newer ones may replace it, and only an
@@ -148,40 +152,45 @@ impl Application {
     }
 
     /// Waits until all jobs are done. Afterwards, dropping `self` drops the state machine. If one
-    /// job takes longer than `patience`, it is left running, and the others are dropped.
-    pub(crate) fn stop(&self, patience: Duration) {
+    /// call takes longer than `patience`, it is left running, and all further work is dropped. The
+    /// receiver then fails once that call has returned.
+    pub(crate) fn stop(&self, patience: Duration, awaits_load: bool) -> Option<mpsc::Receiver<()>> {
         let (sender, ended) = mpsc::channel();
         self.submit_to_pool(Job::Stop(sender));
-        let pending = || self.queue.pending.load(Ordering::Acquire);
-        let mut before = pending();
+        let mut before = self.queue.progress();
         // The call returns early when the sender is dropped.
         while ended.recv_timeout(patience) == Err(mpsc::RecvTimeoutError::Timeout) {
-            if std::mem::replace(&mut before, pending()) == before {
+            let is_awaited = awaits_load && self.queue.is_loading.load(Ordering::Relaxed);
+            if std::mem::replace(&mut before, self.queue.progress()) == before && !is_awaited {
                 tracing::error!(?patience, "the state machine hangs: its thread is left running");
-                let dropped = std::mem::take(&mut *self.queue.jobs.lock());
-                return drop(dropped);
+                self.queue.pulse.is_abandoned.store(true, Ordering::Relaxed);
+                self.queue.jobs.lock().retain(|job| matches!(job, Job::Stop(_)));
+                return Some(ended);
             }
         }
+        None
     }
 }
 
+/// The number of finished jobs, and the index of the entry that was begun last.
+pub(crate) type Progress = (usize, u64);
+
 impl PoolQueue {
+    fn progress(&self) -> Progress {
+        (self.done.load(Ordering::Relaxed), self.pulse.entry.load(Ordering::Relaxed))
+    }
+
     /// Does the jobs until there are no more.
     fn run(self: Arc<Self>) {
         loop {
-            // A job is counted after it was added, so there is none only if `stop` has given up.
             let Some(job) = self.jobs.lock().pop_front() else { return };
             if let Job::Stop(ended) = job {
                 drop(self);
                 return drop(ended);
             }
-            let mut worker = self.worker.lock();
-            if !matches!(job, Job::Restore(..)) {
-                self.busy_since.store(worker.clock.now().as_nanos(), Ordering::Relaxed);
-            }
-            worker.run_guarded(job);
-            self.busy_since.store(0, Ordering::Relaxed);
-            drop(worker);
+            self.is_loading.store(matches!(job, Job::Restore(..)), Ordering::Relaxed);
+            self.worker.lock().run_guarded(job);
+            self.done.fetch_add(1, Ordering::Relaxed);
             if self.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
                 return;
             }

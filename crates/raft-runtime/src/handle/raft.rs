@@ -167,9 +167,17 @@ impl Raft {
         Ok(self.applied_index())
     }
 
+    /// The first index at which the local state is one that the group has had.
+    pub(crate) fn readable_from(&self) -> Index {
+        let is_late = |trouble: &Trouble| matches!(trouble, Trouble::NotAdmitted { .. });
+        // An initial member may have lost its disk in a group that began with a backup.
+        let waits = self.applied_index() == Index::ZERO && self.troubles().iter().any(is_late);
+        self.node.shared.readable_from.max(Index::new(waits.into()))
+    }
+
     /// Waits, within the time limit, until the local state is one that the group has had.
     async fn await_readable(&self) -> Result<(), ReadError> {
-        let from = self.node.shared.readable_from;
+        let from = self.readable_from();
         if self.applied_index() >= from {
             return Ok(());
         }
@@ -570,8 +578,9 @@ impl Raft {
     }
 
     /// Stops the node and waits until its storage is closed. Pending and later operations fail with
-    /// `Stopped`. A leader transfers leadership first, which avoids an election timeout. A state
-    /// machine that hangs is left running after the time limit of operations.
+    /// `Stopped`. A leader transfers leadership first, which avoids an election timeout. A call
+    /// of the state machine that outlasts the time limit of operations is left running. The storage
+    /// of a node with one group then stays open until it returns.
     pub async fn shutdown(&self) {
         if self.leader() == Some(self.node.id) {
             // If the transfer fails, the other members elect a leader.

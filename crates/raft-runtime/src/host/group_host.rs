@@ -191,7 +191,8 @@ impl GroupHost {
                 drop(stop_requested.wait_for(|is_requested| *is_requested).await);
             });
             // Each group has stopped its own state machine.
-            inner.resources.stop(executor, || ());
+            inner.resources.stop_network(executor);
+            inner.resources.stop_threads();
             ended.send_replace(true);
         })?;
         Ok(host)

@@ -140,7 +140,8 @@ impl GroupHost {
         drop(spawn_blocking(move || {
             let has_left = matches!(outcome, Err(Halted::Removed));
             let patience = self.inner.settings.operation_timeout;
-            let end = close_group(group, outcome, |group| group.application.stop(patience));
+            let end =
+                close_group(group, outcome, |group| drop(group.application.stop(patience, false)));
             ended.send_replace(Some(end));
             // The entries of a group that was left would keep the shared log from shrinking.
             if has_left && let Err(error) = self.delete(id, false) {

@@ -284,12 +284,21 @@ fn run(
             group.refuse_queued(group.inputs.close());
             (group, outcome)
         });
+        let mut hanging = None;
         let end = close_group(group, outcome, |group| {
-            resources.stop(executor, || group.application.stop(patience));
+            resources.stop_network(executor);
+            hanging = group.application.stop(patience, true);
+            if hanging.is_none() {
+                resources.stop_threads();
+            }
         });
         // The receivers may have been dropped.
         let _ = sender.send(end.outcome.clone());
         ended.send_replace(Some(end));
+        // The storage stays locked, so that no second node runs beside a call that may still write.
+        if hanging.is_some_and(|call| call.recv().is_err()) {
+            resources.stop_threads();
+        }
     })?;
     Ok(result)
 }

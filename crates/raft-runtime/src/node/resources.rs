@@ -199,12 +199,15 @@ impl Resources {
         }
     }
 
-    /// Stops the node: the network, the tasks, and then the threads. `stop_application` runs before
-    /// the threads stop, because a state machine may still pass them a snapshot.
-    pub(crate) fn stop(&self, executor: Executor, stop_application: impl FnOnce()) {
+    /// Stops the network and the tasks of the node.
+    pub(crate) fn stop_network(&self, executor: Executor) {
         self.transport.stop();
         drop(executor);
-        stop_application();
+    }
+
+    /// Stops the threads and closes the storage. The state machines have to stop first, because
+    /// they may still pass a snapshot to these threads.
+    pub(crate) fn stop_threads(&self) {
         self.pool.stop_tasks();
         self.disk.stop();
         self.snapshots.stop();

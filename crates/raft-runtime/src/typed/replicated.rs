@@ -150,7 +150,7 @@ impl<S: State> Replicated<S> {
     ///
     /// [`ReadError::Stopped`] if the node stops first.
     pub async fn wait_for<T>(&self, mut look: impl FnMut(&S) -> Option<T>) -> Result<T, ReadError> {
-        self.raft.wait_applied(self.raft.node.shared.readable_from).await?;
+        self.raft.wait_applied(self.raft.readable_from()).await?;
         let mut ended = self.raft.node.ended.clone();
         loop {
             // The waiter is registered before the check, so that no change in between is missed.

@@ -61,7 +61,7 @@ impl GroupLoop {
     }
 
     /// Publishes the troubles of the node, and logs those that are new.
-    fn publish_troubles(&self) {
+    fn publish_troubles(&mut self) {
         let troubles = self.troubles(self.clock.now());
         let before = self.shared.replace_troubles(troubles.clone());
         let kind = |trouble: &Trouble| (trouble.name(), trouble.node());

@@ -19,11 +19,18 @@ pub(crate) struct Watch {
     pub(super) unreadable: Option<String>,
     /// A call of the state machine hangs after this time.
     patience: Duration,
+    /// How far the state machine was when it was last seen at work, and since when.
+    seen: Option<(apply::Progress, Time)>,
 }
 
 impl Watch {
     pub(crate) fn new(applier: &Applier, patience: Duration) -> Self {
-        Self { needs_read_index: applier.unconfirmed().is_some(), unreadable: None, patience }
+        Self {
+            needs_read_index: applier.unconfirmed().is_some(),
+            unreadable: None,
+            patience,
+            seen: None,
+        }
     }
 }
 
@@ -63,12 +70,14 @@ impl GroupLoop {
     }
 
     /// The troubles of the protocol, and those of the state machine.
-    pub(super) fn troubles(&self, now: Time) -> Vec<Trouble> {
+    pub(super) fn troubles(&mut self, now: Time) -> Vec<Trouble> {
         let mut troubles = self.node.troubles();
         let unreadable = self.watch.unreadable.clone();
         troubles.extend(unreadable.map(|reason| Trouble::UnreadableSnapshot { reason }));
-        let hangs =
-            self.application.busy_since().is_some_and(|at| now.since(at) > self.watch.patience);
+        let Watch { seen, patience, .. } = &mut self.watch;
+        let progress = self.application.progress();
+        *seen = progress.map(|it| seen.filter(|(before, _)| *before == it).unwrap_or((it, now)));
+        let hangs = seen.is_some_and(|(_, since)| now.since(since) > *patience);
         troubles.extend(hangs.then_some(Trouble::StateMachineHangs));
         troubles
     }
