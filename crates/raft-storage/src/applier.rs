@@ -134,6 +134,19 @@ impl Applier {
         Ok(applier)
     }
 
+    /// Finds out whether the state machine can load a snapshot, and drops it. One that holds entries
+    /// is not tried, because its data on disk would change before its log does.
+    ///
+    /// # Errors
+    ///
+    /// [`SnapshotError`] of the state machine.
+    pub fn try_snapshot(mut self, source: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
+        if self.held != EntryId::ZERO {
+            return Ok(());
+        }
+        self.machine.restore(&mut open(source)?.2)
+    }
+
     /// Continues from a snapshot that covers more than `reached`.
     fn load_snapshot(
         &mut self,

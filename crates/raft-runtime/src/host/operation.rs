@@ -179,7 +179,7 @@ impl GroupHost {
     /// Puts the state of `backup` in the place of a group, on these members, of which this node
     /// must be one. **The present data of the group is deleted on all nodes**, if there is any. Its
     /// sessions end. Until the operation ends, the group may have a single voter. If the state
-    /// machine of the group cannot load the backup, the old replicas go on.
+    /// machine of the group is in memory and cannot load the backup, the old replicas go on.
     ///
     /// A second call begins with the backup again, and so deletes what was written since. To finish
     /// a restore that was interrupted, or to start the old replicas if it had not begun, call
@@ -456,7 +456,15 @@ impl Backup {
         let written =
             host.begin_history(id, members, highest(&group), Origin::Backup, |_| Ok(*state));
         *self = match written.await {
-            Ok(history) => Self::Written(history),
+            Ok(Ok(history)) => Self::Written(history),
+            Ok(Err(error)) => {
+                let reason = format!(
+                    "the backup has replaced its replica, which cannot start: {error}; restart the \
+                     group there, or force_remove it to keep the data of the other nodes, and then \
+                     call recover"
+                );
+                return Err(OperationError::Failed { node: host.id(), reason });
+            }
             Err(error) => {
                 let reason = format!("the restore has failed: {error}");
                 Self::Failed(OperationError::Failed { node: host.id(), reason })

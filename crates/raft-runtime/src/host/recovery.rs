@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raft_core::{
     EntryId, GroupId, History, HistoryId, Index, Member, Membership, NodeId, Promotion, Restored,
+    SnapshotError, SnapshotMeta, Term,
 };
 use raft_storage::{Applier, FIRST, Storage, begin_history};
 
@@ -26,13 +27,15 @@ use crate::host::plan::{Plan, Planner, Task, lag, unsettled};
 use crate::host::requests::{Replica, Step};
 use crate::host::split::is_split_from;
 use crate::host::survey::{Group, can_work};
-use crate::node::open::{load_snapshot, random_u64, read_log, restore_state};
+use crate::node::open::{random_u64, read_log, restore_state};
 
 /// Entries of this many bytes are held in memory at once.
 const REPLAY_BYTES: u64 = 1 << 20;
 
 /// A restore deletes the replicas of other histories whatever their entries are.
 pub(super) const ALL: Index = Index::new(u64::MAX);
+
+const TERM_GAP_MAX: u64 = 10_000;
 
 const NO_PROGRAM: StartError = StartError::Missing("function that makes state machines");
 
@@ -133,7 +136,11 @@ impl Planner<'_> {
                 && (below == ALL || is_replaced(group, **node, replica))
         };
         let discard = |(node, replica): (&NodeId, &Replica)| {
-            let refills = replica.can_refill && group.membership.members().contains_key(node);
+            // The first snapshot replaces only a database that is known to be behind it.
+            let since = group.membership.history().map(|it| it.since().index);
+            let is_behind = !replica.is_unread && Some(replica.last.index) < since;
+            let refills =
+                replica.can_refill && is_behind && group.membership.members().contains_key(node);
             (*node, Step::Discard { kept: history, below, refills })
         };
         let steps: Vec<_> = group.replicas.iter().filter(is_old).map(discard).collect();
@@ -160,9 +167,9 @@ fn is_disputed(group: &Group, has_quorum: bool) -> bool {
     let is_other = |it: &Replica| it.history().is_some_and(|it| it != history.id());
     group.replicas.iter().filter(|(_, it)| is_other(it)).any(|(node, it)| {
         let is_member = group.membership.members().contains_key(node);
-        let is_rival =
-            if is_member { can_work(&group.replicas, it.history()) } else { !has_quorum };
-        is_rival || it.since() >= Some(history.since().index)
+        can_work(&group.replicas, it.history())
+            || it.since() == Some(history.since().index)
+            || !has_quorum && !is_member
     })
 }
 
@@ -228,7 +235,7 @@ impl GroupHost {
         };
         let before = Origin::Group(old.history().map(History::id));
         self.begin_history(id, self.successors(&old), above, before, move |it| it.replay(id))
-            .await
+            .await?
             .map(drop)
     }
 
@@ -250,6 +257,7 @@ impl GroupHost {
         let members = self.successors(&group.membership().await);
         self.begin_history(id, members, FIRST, before, state)
             .await
+            .flatten()
             .map(drop)
             .map_err(|it| it.to_string())
     }
@@ -290,6 +298,7 @@ impl GroupHost {
     }
 
     /// Replaces the stopped replica of this node by the first one of a new history, and starts it.
+    /// The inner error is that of the start, after the replica was replaced.
     pub(super) async fn begin_history(
         &self,
         id: GroupId,
@@ -297,7 +306,7 @@ impl GroupHost {
         above: EntryId,
         origin: Origin,
         state: impl FnOnce(&Self) -> Result<Applier, StartError> + Send + 'static,
-    ) -> Result<HistoryId, StartError> {
+    ) -> Result<Result<HistoryId, StartError>, StartError> {
         // The upper half stays, so that a split that is repeated still recognises its group.
         let upper = match origin {
             Origin::Group(Some(before)) => before.get() >> 64,
@@ -310,7 +319,7 @@ impl GroupHost {
                 guarded(|| host.write_history(id, (history, origin), members, above, state(host)?));
             written.inspect_err(|_| host.registry().remove(id))?;
             tracing::warn!(group = %id, %history, "the group begins another history on this node");
-            host.start_reserved(queue).map(|_| history)
+            Ok(host.start_reserved(queue).map(|_| history))
         };
         self.unblocked(work).await
     }
@@ -328,7 +337,10 @@ impl GroupHost {
             self.with_storage(move |it| it.restore(id))?.map_err(StartError::Storage)?;
         let (term, index) = (old.hard_state.term, old.last.index.max(old.floor().index));
         let index = index.max(above.index).max(state.applied().index);
-        let first = EntryId::new(term.max(above.term).next(), index.next());
+        // A database that was away may hold any entry of the old history. With a random term, the
+        // new one has no entry of that id.
+        let term = Term::new(term.max(above.term).get() + 1 + random_u64()? % TERM_GAP_MAX);
+        let first = EntryId::new(term, index.next());
         let me = opened.identity.peer;
         let learners =
             members.iter().filter(|(node, it)| **node != me.node && it.1 != Promotion::Manual);
@@ -344,15 +356,21 @@ impl GroupHost {
         let writes = writes.map_err(|error| StartError::Snapshot(error.to_string()))?;
         drop(state);
         if origin == Origin::Backup {
-            // The old log stays unless the program can load what is to replace it.
-            let snapshots = opened.manager.list_of(id);
-            let snapshot = snapshots
-                .iter()
-                .find(|it| it.membership.history().map(History::id) == Some(history));
-            let recover = self.configured(id).recover.ok_or(NO_PROGRAM)?;
-            load_snapshot(recover, opened, id, snapshot.ok_or(StartError::Stopped)?)?;
+            self.try_backup(id, history)?;
         }
         self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))?
+    }
+
+    /// Fails if the program cannot load the first snapshot of a history, so that the old log stays.
+    fn try_backup(&self, id: GroupId, history: HistoryId) -> Result<(), StartError> {
+        let manager = &self.inner.resources.opened.manager;
+        let is_first =
+            |it: &SnapshotMeta| it.membership.history().map(History::id) == Some(history);
+        let first = manager.list_of(id).into_iter().find(is_first).ok_or(SnapshotError::Gone);
+        let empty = self.configured(id).recover.ok_or(NO_PROGRAM)?(None);
+        let empty = empty.map_err(|error| StartError::Snapshot(error.to_string()))?;
+        let tried = first.and_then(|it| empty.try_snapshot(&mut *manager.open_source(id, it.id)?));
+        tried.map_err(|error| StartError::Snapshot(error.to_string()))
     }
 }
 

@@ -45,8 +45,7 @@ pub(super) struct Survey {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
-    /// The membership of the leader, or else the newest one. Of several histories, one that can
-    /// work counts first, and then the latest.
+    /// The membership of the leader, or else the newest one, in the latest history.
     pub(super) membership: Membership,
     pub(super) leader: Option<NodeId>,
     /// Whether the leader has committed this membership, it is not joint, and no split is pending.
@@ -59,10 +58,7 @@ pub(super) struct Group {
 impl Group {
     pub(super) fn new(replicas: BTreeMap<NodeId, Replica>) -> Self {
         // A replica that was away during a restore has an earlier history, and maybe a later term.
-        let rank = |it: &&Replica| {
-            (can_work(&replicas, it.history()), it.since(), it.leads, it.membership.id())
-        };
-        let latest = replicas.values().max_by_key(rank);
+        let latest = replicas.values().max_by_key(|it| (it.since(), it.leads, it.membership.id()));
         let own = || {
             replicas.iter().filter(|(_, it)| latest.is_some_and(|l| it.history() == l.history()))
         };
@@ -90,10 +86,10 @@ impl Group {
     }
 }
 
-/// Whether a history has a leader, or a quorum that no operation has stopped.
+/// Whether a history has a leader, or a quorum that runs.
 pub(super) fn can_work(replicas: &BTreeMap<NodeId, Replica>, history: Option<HistoryId>) -> bool {
     let is_own = |it: &&Replica| it.history() == history && !it.membership.is_empty();
-    let counts = |node| replicas.get(&node).filter(is_own).is_some_and(|it| !it.is_suspended);
+    let counts = |node| replicas.get(&node).filter(is_own).is_some_and(|it| it.runs);
     let mut own = replicas.values().filter(is_own);
     let newest = own.clone().max_by_key(|it| it.membership.id());
     own.any(|it| it.leads) || newest.is_some_and(|it| it.membership.has_quorum(counts))

@@ -79,29 +79,16 @@ pub(crate) fn recover(
 /// Restores the state machine from the newest snapshot of the log, unless it is already newer.
 pub(crate) fn restore_state(
     recover: Recover,
-    opened: &Opened,
+    Opened { manager, clock, .. }: &Opened,
     group: GroupId,
     newest: Option<&SnapshotMeta>,
 ) -> Result<Applier, StartError> {
-    let Some(meta) = newest else {
-        return recover(None).map_err(|halt| StartError::Snapshot(halt.to_string()));
-    };
-    let applier = load_snapshot(recover, opened, group, meta)?;
-    opened.manager.retain(group, meta.id);
-    Ok(applier)
-}
-
-/// Restores the state machine from a snapshot that no log needs to name.
-pub(crate) fn load_snapshot(
-    recover: Recover,
-    Opened { manager, clock, .. }: &Opened,
-    group: GroupId,
-    meta: &SnapshotMeta,
-) -> Result<Applier, StartError> {
     let fault = |what: String| StartError::Snapshot(what);
+    let Some(meta) = newest else { return recover(None).map_err(|halt| fault(halt.to_string())) };
     let mut source = manager.open_source(group, meta.id).map_err(|error| {
         fault(format!("snapshot up to {}, which the log requires: {error}", meta.last_included))
     })?;
+    manager.retain(group, meta.id);
     let began = clock.now();
     let applier = raft_storage::read_ahead(&mut *source, |source| recover(Some((meta, source))));
     let applier = applier.map_err(|halt| fault(halt.to_string()))?;

@@ -246,3 +246,23 @@ async fn only_a_node_that_does_not_get_the_restored_group_is_told_of_a_deletion(
         assert_eq!(deletions, usize::from(member == 3), "n{member}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_old_replicas_stay_stopped_once_the_backup_has_replaced_one_that_cannot_start() {
+    let (mut cluster, id) = (Cluster::new(3, 1).await, GroupId::new(1));
+    cluster.stop(1).await;
+    let calls = std::sync::atomic::AtomicUsize::new(0);
+    let host = cluster.builder(1).replicate_groups(move |_| {
+        let number = calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        assert_ne!(number, 2, "the start after the trial was meant to");
+        Word::default()
+    });
+    cluster.hosts.insert(1, host.await.unwrap());
+    let restore = cluster[1].restore_group(id, nodes(&[1, 2, 3]), backup("saved"));
+    assert!(in_time(restore).await.unwrap_err().to_string().contains("has replaced its replica"));
+    assert_eq!([2, 3].map(|it| cluster[it].counts().stopped), [1, 1]);
+    cluster[1].restart(id).await.unwrap();
+    in_time(cluster[1].recover()).await.unwrap();
+    assert_eq!(cluster.read(3, 1).await, "saved");
+    cluster.end().await;
+}
