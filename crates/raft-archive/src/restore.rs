@@ -234,7 +234,16 @@ impl<'a> Run<'a> {
                 unusable.push(format!("the files contradict each other: {at} and {end}"));
                 return Err(Error::Unusable(unusable));
             }
-            Target::Time(millis) => plan::must_be_unambiguous(&self.files, millis, at, &last)?,
+            Target::Time(millis) => {
+                plan::must_be_unambiguous(&self.files, millis, at, &last)?;
+                // Only a seal tells of a clock in doubt, and of commands that were written anew.
+                let next = self.files.iter().find(|it| !it.is_full() && it.index() > at.index);
+                let unsealed = next.filter(|it| it.seal.is_none() && !it.is_unchained());
+                unusable.extend(unsealed.map(|file| {
+                    let path = self.history.path(&file.piece);
+                    format!("the missing seal of {path}, so the point may be too early")
+                }));
+            }
             Target::Newest | Target::Revision(_) => {}
         }
         let is_newest = (at.index, at.revision) == (end.index, end.revision);

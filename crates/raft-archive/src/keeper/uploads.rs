@@ -168,10 +168,8 @@ impl Keeper {
         facts: &Facts,
     ) -> Option<[u64; 2]> {
         // Another copy may have had the true times of the commands that this member has replayed.
-        let is_later = |other: &File| other.index() > previous.index();
-        if self.absences.is_replayed(applied[0])
-            && (self.leads.is_none() || self.view.files().any(is_later))
-        {
+        let was_stored = self.view.found_until > previous.index();
+        if self.absences.is_replayed(applied[0]) && (self.leads.is_none() || was_stored) {
             return Some([file.clock().saturating_sub(previous.clock()), 0]);
         }
         Some(self.absences.around(applied, facts.now)?.map(|at| applied[1].saturating_sub(at)))

@@ -14,6 +14,8 @@ pub(super) struct View {
     pub(super) known: BTreeMap<Key, Known>,
     /// `None` before the first list.
     pub(super) from: Option<u64>,
+    /// The last entry that a list has ever shown in a file of another process.
+    pub(super) found_until: u64,
     /// The full backup that this member is writing.
     pub(super) planned: Option<File>,
     /// The files of the newest state that the present keys restore, from its full backup on.
@@ -148,6 +150,11 @@ impl View {
     pub(super) fn listed(&mut self, (from, files): (u64, Vec<File>), is_partial: bool, now: u64) {
         let before = std::mem::take(&mut self.known);
         for file in files {
+            let mut seen = before.values().rev().map(|it| &it.file).chain(&self.planned);
+            let is_new = file.index() > self.found_until && !before.contains_key(&file.key());
+            if is_new && !seen.any(|it| it.has_name_of(&file)) {
+                self.found_until = file.index();
+            }
             let known = before.get(&file.key()).copied().unwrap_or_else(|| Known::new(file, now));
             self.known.insert(file.key(), Known { file, ..known });
         }

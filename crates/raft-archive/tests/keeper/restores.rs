@@ -373,3 +373,39 @@ fn logs_that_a_restarted_leader_writes_anew_before_a_full_backup_give_no_wrong_t
     assert_eq!(next.restore(Target::Revision(1)), "a");
     assert_has(&next.restore(second(15)), "a clock was wrong");
 }
+
+#[test]
+fn the_newest_logs_that_a_restarted_leader_has_seen_and_writes_anew_give_no_wrong_time() {
+    let mut first = Member::with("a");
+    let older = first.store.files.lock().clone();
+    first.write("bc", 10);
+    first.pass(10);
+    let mut next = first.copy(true);
+    next.pass(5);
+    *next.store.files.lock() = older;
+    next.pass(20);
+    assert_eq!(next.restore(Target::Newest), "abc");
+    assert_has(&next.restore(second(15)), "a clock was wrong");
+
+    next.store.lose("/seal/");
+    let keys = Identities::default();
+    let restored = next.history().restore(second(15), &keys, &mut Text::new()).unwrap();
+    assert_has(&restored.unusable.concat(), "the missing seal of");
+}
+
+#[test]
+fn the_own_full_backup_of_a_restarted_leader_makes_no_time_of_its_downtime_ambiguous() {
+    let mut first = Member::new(30, keep(0, 0));
+    first.write("a", 5);
+    first.pass(1);
+    (first.facts.now, first.facts.clock) = (first.facts.now + 60_000, first.facts.clock + 60_000);
+    let mut next = first.copy(true);
+    next.apply("b");
+    next.holds = Some(Work::Log);
+    next.pass(0);
+    next.held.clear();
+    next.keeper.failed(Work::Log, "it was late".into(), &next.facts);
+    next.holds = None;
+    next.pass(20);
+    assert_eq!((next.fulls(), next.restore(second(30))), (vec![0, 2], "a".into()));
+}
