@@ -205,3 +205,23 @@ async fn the_task_of_a_leader_begins_after_the_replay() {
         seen = watch => assert_eq!(seen.unwrap(), "done"),
     }
 }
+
+#[tokio::test]
+async fn a_call_that_a_shutdown_has_left_behind_commits_nothing() {
+    let ((release, released), (sender, mut begun)) = (mpsc::channel::<()>(), unbounded_channel());
+    let released = Mutex::new(released);
+    let database = Database::calling(move || {
+        sender.send(()).unwrap();
+        _ = released.lock().unwrap().recv();
+    });
+    let stored = Arc::clone(&database.stored);
+    let node = alone(&database).operation_timeout(Duration::from_millis(100)).start().unwrap();
+    while begun.try_recv().is_err() {
+        node.propose("x").await.unwrap_err();
+    }
+    node.shutdown().await;
+    let before = database.applied();
+    drop((release, database));
+    assert_eq!(begun.recv().await, None);
+    assert_eq!(stored.lock().unwrap().0, before);
+}

@@ -58,7 +58,7 @@ pub struct Applier {
 pub struct Pulse {
     /// The index of the entry that was begun last.
     pub entry: AtomicU64,
-    /// Set when the host no longer waits, so that no further entry is applied.
+    /// Set when the host no longer waits, so that the batch is neither continued nor committed.
     pub is_abandoned: AtomicBool,
 }
 
@@ -292,11 +292,11 @@ impl Applier {
                 assert!(id.index == self.reached.index.next(), "entries are applied without gaps");
                 self.compare_entry(id, ticket.is_some())?;
                 self.pulse.entry.store(id.index.get(), Ordering::Relaxed);
+                let awaited = if ticket.is_some() { Awaited::Yes } else { Awaited::No };
+                Execution { id, answer: bytes } = self.execute(entry, awaited)?;
                 if self.pulse.is_abandoned.load(Ordering::Relaxed) {
                     return Err(FatalError::new("its node has stopped"));
                 }
-                let awaited = if ticket.is_some() { Awaited::Yes } else { Awaited::No };
-                Execution { id, answer: bytes } = self.execute(entry, awaited)?;
                 self.reached = entry.id;
             }
             answers.extend(ticket.map(|(_, ticket)| Answer { ticket: *ticket, id, bytes }));

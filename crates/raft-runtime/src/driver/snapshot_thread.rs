@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::clock::Clock;
 use crate::driver::isolated_source::IsolatedSource;
-use crate::driver::pool::Pool;
+use crate::driver::pool::{Pool, STACK_BYTES};
 use crate::driver::registry::{Registry, guarded};
 use crate::lock::Mutex;
 use crate::shared::input::Input;
@@ -125,7 +125,8 @@ impl Snapshots {
             pool,
         };
         let is_stopping = Arc::clone(&worker.is_stopping);
-        let builder = std::thread::Builder::new().name("raft-snapshot".into());
+        let builder =
+            std::thread::Builder::new().name("raft-snapshot".into()).stack_size(STACK_BYTES);
         let left = jobs.clone();
         let thread = builder.spawn(move || {
             guarded("snapshot", &registry, || worker.run());

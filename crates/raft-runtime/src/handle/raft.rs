@@ -579,8 +579,8 @@ impl Raft {
 
     /// Stops the node and waits until its storage is closed. Pending and later operations fail with
     /// `Stopped`. A leader transfers leadership first, which avoids an election timeout. A call
-    /// of the state machine that outlasts the time limit of operations is left running. The storage
-    /// of a node with one group then stays open until it returns.
+    /// of the state machine that outlasts the time limit of operations is left running. A node with
+    /// one group then keeps its storage open until it returns, and always waits for a `restore`.
     pub async fn shutdown(&self) {
         if self.leader() == Some(self.node.id) {
             // If the transfer fails, the other members elect a leader.

@@ -122,7 +122,7 @@ impl Format {
                 return Err(format!(
                     "version {version} has stored a value of which this program, of version {}, \
                      would drop a part: run that version; to remove a field, raise \
-                     State::VERSION, and take a snapshot with the earlier program first",
+                     State::VERSION, and call compact_log in the earlier program first",
                     self.version
                 ));
             }
