@@ -169,7 +169,8 @@ async fn a_task_that_a_command_spawns_runs_with_timers_and_ends_with_the_node() 
     let database = Database::calling(move || {
         let sender = sender.lock().unwrap().take().unwrap();
         tokio::spawn(async move {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            let never = std::future::pending::<()>();
+            tokio::time::timeout(Duration::from_millis(1), never).await.unwrap_err();
             sender.send(()).unwrap();
             std::future::pending::<()>().await;
         });

@@ -134,7 +134,7 @@ impl Applier {
         Ok(applier)
     }
 
-    /// Finds out whether the state machine can load a snapshot, and drops it. One that holds entries
+    /// Finds out whether the state machine can load a snapshot, and drops it. One with entries
     /// is not tried, because its data on disk would change before its log does.
     ///
     /// # Errors
@@ -317,6 +317,7 @@ impl Applier {
             if entry.id.index != next {
                 return Err(FatalError::new(format!("expected entry {next}, found {}", entry.id)));
             }
+            self.compare_entry(entry.id, false)?;
             self.execute(entry, Awaited::No)?;
             self.reached = entry.id;
         }

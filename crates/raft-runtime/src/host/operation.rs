@@ -461,7 +461,7 @@ impl Backup {
                 let reason = format!(
                     "the backup has replaced its replica, which cannot start: {error}; restart the \
                      group there, or force_remove it to keep the data of the other nodes, and then \
-                     call recover"
+                     call recover on one of those"
                 );
                 return Err(OperationError::Failed { node: host.id(), reason });
             }

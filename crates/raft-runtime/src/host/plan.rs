@@ -276,10 +276,10 @@ pub(super) fn lag(group: &Group, node: NodeId) -> String {
     let history = group.membership.history().map(History::id);
     match group.replicas.get(&node) {
         Some(replica) if replica.history().is_some_and(|it| Some(it) != history) => {
-            format!("{node} has another history of it: call recover, or force_remove it there")
+            format!("{node} has another history of it: save that if it counts, and force_remove it")
         }
         Some(replica) if replica.runs => format!("{node} catches up"),
-        Some(_) | None => format!("it does not run on {node}"),
+        Some(_) | None => format!("it does not run on {node}, where `list` has the reason"),
     }
 }
 

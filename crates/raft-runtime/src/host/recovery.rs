@@ -128,10 +128,13 @@ impl Planner<'_> {
     /// of the learners.
     pub(super) fn rejoin(&self, group: &Group, history: HistoryId, below: Index) -> Option<Task> {
         let is_old = |(node, replica): &(&NodeId, &Replica)| {
+            // A replica that has stopped with an error while it joined would only do so again.
+            let has_failed =
+                replica.membership.is_empty() && !replica.is_suspended && !replica.is_unread;
             replica.history() != Some(history)
                 && !group.membership.is_voter(**node)
                 && !replica.is_starting
-                && (replica.last != EntryId::ZERO || !replica.runs)
+                && (replica.last != EntryId::ZERO || !replica.runs && !has_failed)
                 && replica.last.index < below
                 && (below == ALL || is_replaced(group, **node, replica))
         };
@@ -285,6 +288,7 @@ impl GroupHost {
         let log = self.with_storage(move |storage| read_log(storage, id, compare_types))??.restored;
         let opened = &self.inner.resources.opened;
         let mut applier = restore_state(state, opened, id, log.snapshot.as_ref())?;
+        applier.compare_with(&log).map_err(|error| StartError::Snapshot(error.to_string()))?;
         let mut next = log.covered().index.next();
         while next <= log.last.index {
             let range = next..log.last.index.next();

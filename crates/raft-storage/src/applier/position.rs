@@ -69,3 +69,53 @@ impl Applier {
         ))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use raft_core::{Entry, Payload, SnapshotError, SnapshotSource, StateMachine, Term};
+
+    use super::*;
+
+    /// A state machine that is only a position.
+    struct At(EntryId);
+
+    impl StateMachine for At {
+        fn apply(&mut self, _: EntryId, _: &[u8]) -> Result<Bytes, FatalError> {
+            Ok(Bytes::new())
+        }
+        fn query(&self, _: &[u8]) -> Bytes {
+            Bytes::new()
+        }
+        fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
+            Ok(Box::new(None::<Bytes>))
+        }
+        fn restore(&mut self, _: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
+            Ok(())
+        }
+        fn applied(&self) -> EntryId {
+            self.0
+        }
+    }
+
+    const fn id(term: u64, index: u64) -> EntryId {
+        EntryId::new(Term::new(term), Index::new(index))
+    }
+
+    /// The log has the terms 1, 3 and 3. The result is whether the state is still in doubt.
+    #[test]
+    fn a_replay_fails_for_a_state_that_the_log_contradicts() {
+        let ids = [id(1, 1), id(3, 2), id(3, 3)];
+        let terms = ids[..2].iter().map(|it| (it.index, it.term)).collect();
+        let log = Restored { terms, last: ids[2], ..Restored::default() };
+        let replay = |held| {
+            let mut applier = Applier::new(At(held)).with_verified_payloads(true);
+            applier.compare_with(&log).unwrap();
+            applier.replay(&ids.map(|id| Entry { id, payload: Payload::no_op() })).ok()?;
+            Some(applier.unconfirmed().is_some())
+        };
+        assert_eq!([id(0, 0), id(1, 1), id(3, 3)].map(replay), [Some(false); 3]);
+        assert_eq!([id(3, 4), id(4, 9)].map(replay), [Some(true); 2]);
+        assert_eq!([id(1, 2), id(4, 3), id(2, 9)].map(replay), [None; 3]);
+    }
+}

@@ -1,3 +1,5 @@
+//! Single values in both encodings, and in programs of several versions.
+
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
