@@ -135,18 +135,19 @@ impl Record {
         Some(Self { index, revision, millis, command: bytes.split_to(len) })
     }
 
-    /// The first record of a chained file, with the hashes before and after its commands. Its
-    /// index is zero, so version 0.2 passes over it.
-    pub(crate) fn of_link([from, to]: [u64; 2]) -> Vec<u8> {
+    /// The first record of a chained file, with these numbers. Its index is zero, so version 0.2
+    /// passes over it.
+    pub(crate) fn of_head(numbers: [u64; 6]) -> Vec<u8> {
         let mut out = Vec::new();
-        Self::put(&mut out, Position::default(), &[from.to_le_bytes(), to.to_le_bytes()].concat());
+        Self::put(&mut out, Position::default(), numbers.map(u64::to_le_bytes).as_flattened());
         out
     }
 
-    /// The two hashes in the first of these records, if it has them.
-    pub(crate) fn link_in(mut records: Bytes) -> Option<[u64; 2]> {
-        let mut hashes = Self::take(&mut records).filter(|first| first.index == 0)?.command;
-        Some([hashes.try_get_u64_le().ok()?, hashes.try_get_u64_le().ok()?])
+    /// The numbers in the first of these records, if it has any.
+    pub(crate) fn head_in(mut records: Bytes) -> Vec<u64> {
+        let head = Self::take(&mut records).filter(|first| first.index == 0);
+        let mut numbers = head.map(|head| head.command).unwrap_or_default();
+        std::iter::from_fn(|| numbers.try_get_u64_le().ok()).collect()
     }
 
     /// Changes the time of each of these whole records.

@@ -162,7 +162,7 @@ struct Run<'a> {
     history: &'a History,
     target: Target,
     keys: &'a Identities,
-    /// A file that cannot be used counts as missing, and its content corrects its link.
+    /// A file that cannot be used counts as missing, and its content corrects its seal.
     files: Vec<File>,
     unusable: Vec<String>,
     /// The error of the first file that was denied or unreadable, or that no key has opened.
@@ -234,16 +234,7 @@ impl<'a> Run<'a> {
                 unusable.push(format!("the files contradict each other: {at} and {end}"));
                 return Err(Error::Unusable(unusable));
             }
-            Target::Time(millis) => {
-                plan::must_be_unambiguous(&self.files, millis, at, &last)?;
-                // Only a seal tells of a clock in doubt, and of commands that were written anew.
-                let next = self.files.iter().find(|it| !it.is_full() && it.index() > at.index);
-                let unsealed = next.filter(|it| it.seal.is_none() && !it.is_unchained());
-                unusable.extend(unsealed.map(|file| {
-                    let path = self.history.path(&file.piece);
-                    format!("the missing seal of {path}, so the point may be too early")
-                }));
-            }
+            Target::Time(millis) => plan::must_be_unambiguous(&self.files, millis, at, &last)?,
             Target::Newest | Target::Revision(_) => {}
         }
         let is_newest = (at.index, at.revision) == (end.index, end.revision);
@@ -382,8 +373,8 @@ impl<'a> Run<'a> {
             read_log(&path, Bytes::from(bytes))
         });
         let Some(mut records) = records? else { return Ok(None) };
-        let link = Record::link_in(records.clone()).unwrap_or_default();
-        self.files[number].link = link;
+        self.files[number].correct_by(&Record::head_in(records.clone()));
+        let link = self.files[number].link;
         if !follows(&self.files[number], &previous) {
             return Ok(None);
         }

@@ -74,6 +74,21 @@ impl File {
         self.piece.end.millis.saturating_sub(self.seal.map_or(0, |seal| seal.raised))
     }
 
+    /// What a log repeats of its seal, which may be lost or that of an earlier file of its name.
+    pub(crate) fn head(&self) -> [u64; 6] {
+        let Seal { raised, early, late, .. } = self.seal.unwrap_or_default();
+        [self.link[0], self.link[1], raised, early, late[0], late[1]]
+    }
+
+    /// Takes the [`head`](Self::head) that its content has.
+    pub(crate) fn correct_by(&mut self, head: &[u64]) {
+        self.link = head.first_chunk().copied().unwrap_or_default();
+        if let [_, _, raised, early, from, to, ..] = *head {
+            self.seal =
+                Some(Seal { raised, early, late: [from, to], ..self.seal.unwrap_or_default() });
+        }
+    }
+
     /// Whether two files have one name. A file that was written anew has a seal for each version.
     pub(crate) fn has_name_of(&self, other: &Self) -> bool {
         Piece { bytes: other.piece.bytes, ..self.piece } == other.piece

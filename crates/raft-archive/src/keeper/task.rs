@@ -128,7 +128,7 @@ impl Task {
                     Record::redate(&mut part, |applied_at| dates.of(applied_at));
                     part
                 });
-                let records = std::iter::once(Record::of_link(file.link)).chain(parts);
+                let records = std::iter::once(Record::of_head(file.head())).chain(parts);
                 write_log(out, &history.path(&file.piece), records)
             }),
             Call::Full(file) => self.upload(*file, state),

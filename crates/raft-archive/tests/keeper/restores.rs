@@ -388,9 +388,24 @@ fn the_newest_logs_that_a_restarted_leader_has_seen_and_writes_anew_give_no_wron
     assert_has(&next.restore(second(15)), "a clock was wrong");
 
     next.store.lose("/seal/");
-    let keys = Identities::default();
-    let restored = next.history().restore(second(15), &keys, &mut Text::new()).unwrap();
-    assert_has(&restored.unusable.concat(), "the missing seal of");
+    assert_has(&next.restore(second(15)), "a clock was wrong");
+}
+
+#[test]
+fn a_log_that_was_written_anew_under_its_old_seal_gives_no_wrong_time() {
+    let mut first = Member::with("a");
+    first.pass(1);
+    first.apply("b");
+    first.pass(1);
+    first.apply("c");
+    first.pass(30);
+    assert_eq!(first.restore(second(4)), "ab");
+    first.store.lose(&first.store.paths("/log/").pop().unwrap());
+    first.store.fail("put seal", ErrorKind::PermissionDenied);
+    let mut next = first.copy(true);
+    next.pass(5);
+    assert_eq!(next.restore(Target::Newest), "abc");
+    assert_has(&next.restore(second(4)), "a clock was wrong");
 }
 
 #[test]
