@@ -54,8 +54,10 @@ impl World {
             let Some(keeper) = &member.keeper else { continue };
             let lag = keeper.report(&member.facts).lag;
             let safe_at = self.now.saturating_sub(1000 * lag.as_secs() + BLUR_MILLIS);
-            // A member cannot date the writes from before its start, except by the files.
+            // A member cannot date the writes from before its start, except by the files, and
+            // it finds those only once its log or a leader has named the history.
             let is_dated = !self.has_had(&[Fault::Clock, Fault::Sickness])
+                && member.facts.history.is_some()
                 && self.now > member.started_at + 5000;
             let began =
                 log.last().history.as_ref().filter(|_| is_dated).map_or(u64::MAX, |it| it.1);
