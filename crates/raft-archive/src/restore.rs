@@ -234,7 +234,12 @@ impl<'a> Run<'a> {
                 unusable.push(format!("the files contradict each other: {at} and {end}"));
                 return Err(Error::Unusable(unusable));
             }
-            Target::Time(millis) => plan::must_be_unambiguous(&self.files, millis, at, &last)?,
+            Target::Time(millis) => {
+                if let Some(number) = plan::unsealed_doubt(&self.files, at.index) {
+                    self.read_records(number, state)?;
+                }
+                plan::must_be_unambiguous(&self.files, millis, at, &last)?;
+            }
             Target::Newest | Target::Revision(_) => {}
         }
         let is_newest = (at.index, at.revision) == (end.index, end.revision);
@@ -358,6 +363,22 @@ impl<'a> Run<'a> {
         Ok(Some(full.piece.end))
     }
 
+    /// Reads a log, and corrects its seal by its content; `None` if it cannot be used.
+    fn read_records(
+        &mut self,
+        number: usize,
+        state: &mut dyn Replay,
+    ) -> Result<Option<Bytes>, Error> {
+        let log = self.files[number];
+        let path = self.history.path(&log.piece);
+        let records = self.attempt(&log, state, |_, file| {
+            let mut bytes = Vec::new();
+            file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
+            read_log(&path, Bytes::from(bytes))
+        });
+        Ok(records?.inspect(|it| self.files[number].correct_by(&Record::head_in(it.clone()))))
+    }
+
     /// Applies the commands of a file up to the target; `None` if it cannot be used here.
     fn replay(
         &mut self,
@@ -367,13 +388,7 @@ impl<'a> Run<'a> {
     ) -> Result<Option<Position>, Error> {
         let (previous, log) = (self.files[previous], self.files[number]);
         let (path, mut at) = (self.history.path(&log.piece), previous.piece.end);
-        let records = self.attempt(&log, state, |_, file| {
-            let mut bytes = Vec::new();
-            file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
-            read_log(&path, Bytes::from(bytes))
-        });
-        let Some(mut records) = records? else { return Ok(None) };
-        self.files[number].correct_by(&Record::head_in(records.clone()));
+        let Some(mut records) = self.read_records(number, state)? else { return Ok(None) };
         let link = self.files[number].link;
         if !follows(&self.files[number], &previous) {
             return Ok(None);

@@ -5,6 +5,7 @@ use super::lane::{Lane, Work};
 use super::task::{Call, Dates, UNDATED};
 use super::{Facts, Keeper, LONG_JOB_MILLIS, READ_BYTES_PER_MILLI, Task};
 use crate::piece::PIECE_BYTES;
+use crate::restore::plan::SKEW_MILLIS_MAX;
 use crate::seal::{File, Seal};
 use crate::tail::Mark;
 use crate::{Cause, Position};
@@ -147,6 +148,19 @@ impl Keeper {
             };
             let mut dates = self.dates(after, facts);
             dates.bounds[1] = earliest_from(to.at.index);
+            // A later file that lowers these times passes its doubt on, which a seal would show.
+            let lowers = |file: &&File| {
+                file.index() >= to.at.index
+                    && file.piece.end.millis.saturating_add(SKEW_MILLIS_MAX)
+                        < dates.clock(to.at.millis)
+            };
+            let is_sure = |file: &File| {
+                file.is_unchained()
+                    || file.seal.is_some_and(|it| it.raised.max(it.early) <= SKEW_MILLIS_MAX)
+            };
+            if !later.clone().filter(lowers).all(is_sure) {
+                dates.doubt = UNDATED;
+            }
             let file = self.name(Some(after), to, dates)?;
             // A name that is taken costs a millisecond, which must not make the time fall.
             let fits = file.piece.end.millis <= earliest_from(to.at.index + 1).max(dates.bounds[0]);

@@ -60,6 +60,20 @@ pub(super) fn way_to(
     Ok(way)
 }
 
+/// The first log after an entry that lacks its seal and may have a raised time, because that is the
+/// time of the file before it. Only its content can tell.
+pub(super) fn unsealed_doubt(files: &[File], after: u64) -> Option<usize> {
+    (1..files.len()).find(|number| {
+        let [before, file] = [files[number - 1], files[*number]];
+        let is_unsealed = file.seal.is_none() && !file.is_unchained() && !file.is_missing;
+        is_unsealed
+            && !file.is_full()
+            && before.index() > after
+            && file.piece.after == Some(before.index())
+            && file.piece.end.millis <= before.piece.end.millis
+    })
+}
+
 /// Refuses the position that was found for a time in the file `used`, if another clock says
 /// otherwise.
 pub(super) fn must_be_unambiguous(

@@ -424,3 +424,33 @@ fn the_own_full_backup_of_a_restarted_leader_makes_no_time_of_its_downtime_ambig
     next.pass(20);
     assert_eq!((next.fulls(), next.restore(second(30))), (vec![0, 2], "a".into()));
 }
+
+#[test]
+fn an_undated_log_that_is_written_anew_stays_undated() {
+    for lost in ["/log/", "/seal/0"] {
+        let mut first = Member::with("a");
+        first.pass(30);
+        first.apply("b");
+        let mut alone = first.copy(false);
+        (alone.holds, alone.facts.peers) = (Some(Work::Cluster), vec![None; 2]);
+        alone.pass(5);
+        alone.stop();
+        alone.store.lose(&alone.store.paths(lost).pop().unwrap());
+        let mut next = alone.copy(true);
+        next.facts.peers.clear();
+        next.pass(10);
+        assert_eq!(next.restore(Target::Newest), "ab");
+        assert_has(&next.restore(second(20)), "a clock was wrong");
+    }
+}
+
+#[test]
+fn a_clock_that_was_ahead_makes_a_time_ambiguous_also_without_the_seals() {
+    let mut member = Member::with("a");
+    member.facts.clock += 1_800_000;
+    member.write("b", 10);
+    member.facts.clock -= 1_800_000;
+    member.write("c", 10);
+    member.store.lose("/seal/");
+    assert_has(&member.restore(second(30)), "a clock was wrong");
+}
