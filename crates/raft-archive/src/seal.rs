@@ -74,6 +74,13 @@ impl File {
         self.piece.end.millis.saturating_sub(self.seal.map_or(0, |seal| seal.raised))
     }
 
+    /// Whether it lacks its seal, and has the time of an earlier file, as a raised or undated one has.
+    pub(crate) fn looks_raised<'a>(&self, mut files: impl Iterator<Item = &'a Self>) -> bool {
+        let is_as_late =
+            |it: &Self| it.index() < self.index() && it.piece.end.millis >= self.piece.end.millis;
+        self.seal.is_none() && !self.is_unchained() && files.any(is_as_late)
+    }
+
     /// What a log repeats of its seal, which may be lost or that of an earlier file of its name.
     pub(crate) fn head(&self) -> [u64; 6] {
         let Seal { raised, early, late, .. } = self.seal.unwrap_or_default();

@@ -148,15 +148,15 @@ impl Keeper {
             };
             let mut dates = self.dates(after, facts);
             dates.bounds[1] = earliest_from(to.at.index);
-            // A later file that lowers these times passes its doubt on, which a seal would show.
+            // A later file that lowers these times passes its doubt on.
             let lowers = |file: &&File| {
                 file.index() >= to.at.index
                     && file.piece.end.millis.saturating_add(SKEW_MILLIS_MAX)
                         < dates.clock(to.at.millis)
             };
             let is_sure = |file: &File| {
-                file.is_unchained()
-                    || file.seal.is_some_and(|it| it.raised.max(it.early) <= SKEW_MILLIS_MAX)
+                file.seal.is_none_or(|it| it.raised.max(it.early) <= SKEW_MILLIS_MAX)
+                    && !file.looks_raised(view.files())
             };
             if !later.clone().filter(lowers).all(is_sure) {
                 dates.doubt = UNDATED;

@@ -65,12 +65,8 @@ pub(super) fn way_to(
 pub(super) fn unsealed_doubt(files: &[File], after: u64) -> Option<usize> {
     (1..files.len()).find(|number| {
         let [before, file] = [files[number - 1], files[*number]];
-        let is_unsealed = file.seal.is_none() && !file.is_unchained() && !file.is_missing;
-        is_unsealed
-            && !file.is_full()
-            && before.index() > after
-            && file.piece.after == Some(before.index())
-            && file.piece.end.millis <= before.piece.end.millis
+        let is_later_log = !file.is_full() && !file.is_missing && before.index() > after;
+        is_later_log && file.looks_raised([before].iter())
     })
 }
 
@@ -93,7 +89,7 @@ pub(super) fn must_be_unambiguous(
     };
     let (by_late, next) = (next.clone().find(is_late), next.min_by_key(|file| file.clock()));
     let until = next.filter(|it| *it != used).map_or(0, File::clock).max(millis);
-    let by_later = later.iter().rfind(|file| !file.is_missing && is_before(file, until));
+    let by_later = later.iter().rfind(|file| is_before(file, until));
     // The last commands may have been dated by a clock that was behind.
     let is_raised = is_before(used, used.piece.end.millis);
     let earlier = earlier.iter().filter(|file| file.index() < at.index);
@@ -103,7 +99,7 @@ pub(super) fn must_be_unambiguous(
         file.seal
             .is_none_or(|it| it.early <= SKEW_MILLIS_MAX || time.saturating_add(it.early) <= millis)
     };
-    let by_half = (!is_sure(used, at.millis))
+    let by_half = (!is_sure(used, at.millis) || used.looks_raised(files.iter()))
         .then(|| earlier.rev().find(|it| is_sure(it, it.clock())).unwrap_or(used));
     let other = [by_later, by_late, by_earlier, by_half].into_iter().flatten().next();
     other.map_or(Ok(()), |other| Err(Error::Clocks([at.revision, other.piece.end.revision])))

@@ -445,12 +445,44 @@ fn an_undated_log_that_is_written_anew_stays_undated() {
 }
 
 #[test]
-fn a_clock_that_was_ahead_makes_a_time_ambiguous_also_without_the_seals() {
+fn a_clock_that_was_ahead_makes_a_time_ambiguous_by_a_log_or_by_its_seal() {
+    for lost in ["/seal/", "/log/"] {
+        let mut member = Member::with("a");
+        member.facts.clock += 1_800_000;
+        member.write("b", 10);
+        member.facts.clock -= 1_800_000;
+        member.write("c", 10);
+        let mut paths = member.store.paths(lost);
+        paths.drain(..if lost == "/log/" { 2 } else { 0 });
+        for path in paths {
+            member.store.lose(&path);
+        }
+        assert_has(&member.restore(second(30)), "a clock was wrong");
+    }
+}
+
+#[test]
+fn a_full_backup_with_a_raised_time_and_without_its_seal_gives_no_later_write() {
     let mut member = Member::with("a");
-    member.facts.clock += 1_800_000;
-    member.write("b", 10);
-    member.facts.clock -= 1_800_000;
+    member.pass(10);
+    member.facts.clock -= 7_200_000;
+    member.apply("b");
+    member.pass(1);
+    member.facts.clock += 7_200_000;
     member.write("c", 10);
-    member.store.lose("/seal/");
-    assert_has(&member.restore(second(30)), "a clock was wrong");
+    assert_eq!(member.fulls()[..2], [0, 2]);
+    member.store.lose("/seal/f");
+    assert!(!member.restore(second(6)).starts_with("ab"));
+}
+
+#[test]
+fn a_crash_between_a_log_and_its_seal_makes_no_later_time_ambiguous() {
+    let mut first = Member::with("a");
+    first.store.fail("put seal", ErrorKind::Other);
+    first.write("b", 10);
+    first.store.heal();
+    (first.facts.now, first.facts.clock) = (first.facts.now + 20_000, first.facts.clock + 20_000);
+    let mut next = first.copy(true);
+    next.pass(20);
+    assert_eq!(next.restore(second(45)), "ab");
 }
