@@ -145,7 +145,7 @@ impl World {
         let is_easy = !self.has_had(&LOSSY)
             && !self.has_had(&[Fault::Keys, Fault::Version])
             && self.now > START + 15_000;
-        // A leader may have replaced its last files meanwhile, by a full backup for another key.
+        // A leader may have replaced its last files meanwhile, by files for another key.
         let mut keys = std::iter::once(key).chain(self.store.pruned_by());
         if (is_whole || is_easy)
             && !self.has_had(&SILENT)

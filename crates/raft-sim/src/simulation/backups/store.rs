@@ -47,7 +47,7 @@ struct Shared {
     files: Files,
     /// The files that were deleted since the last check.
     deleted: Files,
-    /// The key of the member that has deleted last.
+    /// The key of the member that has last deleted a file, or replaced one for another key.
     pruned_by: Option<u64>,
     /// The paths of all uploads.
     puts: Vec<String>,
@@ -165,7 +165,10 @@ impl Store for Destination {
         let User::Member(key) = self.user else { unreachable!("a restore writes nothing") };
         let mut bytes = Vec::new();
         content(&mut bytes)?;
-        self.call(Sickness::Full)?.files.insert(path.to_owned(), (bytes, key));
+        let before = self.call(Sickness::Full)?.files.insert(path.to_owned(), (bytes, key));
+        if before.is_some_and(|(_, earlier)| earlier != key) {
+            self.lock().pruned_by = Some(key);
+        }
         self.lock().puts.push(path.to_owned());
         self.call(Sickness::Full).map(drop)
     }
