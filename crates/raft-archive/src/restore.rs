@@ -235,8 +235,9 @@ impl<'a> Run<'a> {
                 return Err(Error::Unusable(unusable));
             }
             Target::Time(millis) => {
-                if let Some(number) = plan::unsealed_doubt(&self.files, at.index) {
-                    self.read_records(number, state)?;
+                for number in plan::unsealed_doubts(&self.files, at.index) {
+                    let other = self.files[number].piece.end.revision;
+                    self.read_records(number, state)?.ok_or(Error::Clocks([at.revision, other]))?;
                 }
                 plan::must_be_unambiguous(&self.files, millis, at, &last)?;
             }

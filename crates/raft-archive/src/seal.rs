@@ -11,6 +11,9 @@ pub(crate) const SEAL_FOLDER: &str = "seal";
 /// The file among the seals by which a cluster says that it has left the history to another.
 pub(crate) const SHARED: &str = "shared";
 
+/// Each copy of a file is named a millisecond later, and there are fewer than this.
+const COPIES_MAX: u64 = 100;
+
 /// A file of a history, as the lists of the store show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct File {
@@ -76,8 +79,10 @@ impl File {
 
     /// Whether it lacks its seal, and has the time of an earlier file, as a raised or undated one has.
     pub(crate) fn looks_raised<'a>(&self, mut files: impl Iterator<Item = &'a Self>) -> bool {
-        let is_as_late =
-            |it: &Self| it.index() < self.index() && it.piece.end.millis >= self.piece.end.millis;
+        let is_as_late = |it: &Self| {
+            it.index() < self.index()
+                && it.piece.end.millis.saturating_add(COPIES_MAX) >= self.piece.end.millis
+        };
         self.seal.is_none() && !self.is_unchained() && files.any(is_as_late)
     }
 

@@ -60,14 +60,14 @@ pub(super) fn way_to(
     Ok(way)
 }
 
-/// The first log after an entry that lacks its seal and may have a raised time, because that is the
-/// time of the file before it. Only its content can tell.
-pub(super) fn unsealed_doubt(files: &[File], after: u64) -> Option<usize> {
-    (1..files.len()).find(|number| {
-        let [before, file] = [files[number - 1], files[*number]];
-        let is_later_log = !file.is_full() && !file.is_missing && before.index() > after;
-        is_later_log && file.looks_raised([before].iter())
-    })
+/// The logs after an entry that lack their seals and may have raised times. Only their content can
+/// tell. Times never fall, so the few files before each are enough.
+pub(super) fn unsealed_doubts(files: &[File], after: u64) -> Vec<usize> {
+    let is_doubted = |number: &usize| {
+        let (file, before) = (files[*number], files[..*number].iter().rev().take(16));
+        !file.is_full() && file.index() > after && file.looks_raised(before)
+    };
+    (0..files.len()).filter(is_doubted).collect()
 }
 
 /// Refuses the position that was found for a time in the file `used`, if another clock says

@@ -486,3 +486,27 @@ fn a_crash_between_a_log_and_its_seal_makes_no_later_time_ambiguous() {
     next.pass(20);
     assert_eq!(next.restore(second(45)), "ab");
 }
+
+#[test]
+fn a_raised_full_backup_that_is_uploaded_twice_without_a_seal_gives_no_later_write() {
+    let mut member = Member::with("a");
+    member.pass(10);
+    member.store.fail("put seal", ErrorKind::PermissionDenied);
+    member.facts.clock -= 7_200_000;
+    member.apply("b");
+    member.pass(90);
+    assert_eq!(member.fulls()[..3], [0, 2, 2]);
+    assert!(!member.restore(second(6)).starts_with("ab"));
+}
+
+#[test]
+fn a_later_log_that_may_show_a_wrong_clock_and_cannot_be_read_makes_a_time_ambiguous() {
+    let mut member = Member::with("a");
+    member.facts.clock += 1_800_000;
+    member.write("b", 10);
+    member.facts.clock -= 1_800_000;
+    member.write("c", 10);
+    member.store.lose("/seal/");
+    member.store.rot("/log/", 2);
+    assert_has(&member.restore(second(30)), "a clock was wrong");
+}
