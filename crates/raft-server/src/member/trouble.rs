@@ -96,6 +96,7 @@ impl Member {
     }
 
     /// The cause and the remedy.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "raftd has no command for the others")]
     pub(crate) fn message(&self, trouble: &Trouble) -> String {
         let id = self.id();
         match trouble {
