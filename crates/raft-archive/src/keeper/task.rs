@@ -178,18 +178,23 @@ impl Task {
         let (files, until) = (self.history.files(0)?.1, oldest.index());
         let chains = Chains::new(&files, |file| file.looks_whole() && !damaged.contains(file));
         let unneeded = chains.unneeded_from(until);
-        let (mut files, mut error) = (0, None);
+        let (mut files, mut error, mut failures) = (0, None, 1..FAILED_DELETIONS_MAX);
         // Each full backup goes with its commands, so that a locked file holds no other backup.
         for backup in unneeded.chunk_by(|_, next| !next.is_full()) {
             match self.history.delete(backup) {
                 Ok(()) => files += backup.len(),
-                Err(denied) if denied.is_denied() => error = error.or(Some(denied)),
+                Err(it) if it.is_denied() || failures.next().is_some() => {
+                    error = error.or(Some(it))
+                }
                 Err(failed) => return Ok(Outcome::Pruned { until, files, error: Some(failed) }),
             }
         }
         Ok(Outcome::Pruned { until, files, error })
     }
 }
+
+/// A pruning ends after this many errors, because the whole store may have failed.
+const FAILED_DELETIONS_MAX: u32 = 3;
 
 /// Whether the store has said that a file is absent or damaged.
 pub(super) fn is_lost(error: &Error) -> bool {

@@ -182,17 +182,15 @@ fn a_shorter_retention_waits_longer_if_lists_are_slow() {
 }
 
 #[test]
-fn a_locked_file_keeps_only_its_own_full_backup_and_a_store_that_fails_keeps_the_rest() {
-    for (kind, left) in
-        [(ErrorKind::PermissionDenied, vec![1, 4]), (ErrorKind::TimedOut, vec![1, 2, 3, 4])]
-    {
+fn a_file_that_cannot_be_deleted_keeps_only_its_own_full_backup() {
+    for kind in [ErrorKind::PermissionDenied, ErrorKind::TimedOut] {
         let mut member = Member::new(10, keep(1, 0));
         member.holds = Some(Work::Prune);
         member.write("abcd", 10);
         member.store.fail(&format!("delete log/{:020}", 3), kind);
         member.holds = None;
         member.pass(0);
-        assert_eq!(member.fulls(), left);
+        assert_eq!(member.fulls(), [1, 4]);
         assert_has(&member.report().failure.unwrap(), "cannot prune");
     }
 }
