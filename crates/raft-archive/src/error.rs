@@ -74,6 +74,14 @@ pub enum Error {
         .0[1]
     )]
     Clocks([i64; 2]),
+    /// No file can tell whether the clock that dated the target was right.
+    #[error("that time may mean revision {revision}, but {cause}; use --to-revision")]
+    Undated {
+        /// The revision that the names of the files suggest.
+        revision: i64,
+        /// The file, and what is wrong with it.
+        cause: String,
+    },
 }
 
 impl Error {

@@ -234,13 +234,7 @@ impl<'a> Run<'a> {
                 unusable.push(format!("the files contradict each other: {at} and {end}"));
                 return Err(Error::Unusable(unusable));
             }
-            Target::Time(millis) => {
-                for number in plan::unsealed_doubts(&self.files, at.index) {
-                    let other = self.files[number].piece.end.revision;
-                    self.read_records(number, state)?.ok_or(Error::Clocks([at.revision, other]))?;
-                }
-                plan::must_be_unambiguous(&self.files, millis, at, &last)?;
-            }
+            Target::Time(millis) => self.check_time(millis, at, &last, state)?,
             Target::Newest | Target::Revision(_) => {}
         }
         let is_newest = (at.index, at.revision) == (end.index, end.revision);
@@ -256,6 +250,31 @@ impl<'a> Run<'a> {
             self.has_damage = true;
         }
         Ok(Replayed { at, is_newest, may_be_later, unusable })
+    }
+
+    /// Refuses the position that was found for a time in the file `used`, if it may be of another.
+    fn check_time(
+        &mut self,
+        millis: u64,
+        at: Position,
+        used: &File,
+        state: &mut dyn Replay,
+    ) -> Result<(), Error> {
+        let undated = |cause| Error::Undated { revision: at.revision, cause };
+        let mut deciding = vec![*used];
+        for number in plan::unsealed_doubts(&self.files, at, used) {
+            let file = self.files[number];
+            let log = plan::witness(&self.files, number).ok_or_else(|| {
+                let path = self.history.path(&file.piece);
+                undated(format!("{path} lacks its seal, which tells whether a clock was wrong"))
+            })?;
+            if self.read_records(log, state)?.is_none() {
+                let cause = self.unusable.pop().unwrap_or_default();
+                return Err(undated(format!("the file that dates it cannot be read: {cause}")));
+            }
+            deciding.extend((file == *used).then(|| self.files[log]));
+        }
+        deciding.iter().try_for_each(|it| plan::must_be_unambiguous(&self.files, millis, at, it))
     }
 
     /// Follows a way to the target, and another one whenever a file fails. Also returns the last

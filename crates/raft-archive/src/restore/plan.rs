@@ -60,14 +60,26 @@ pub(super) fn way_to(
     Ok(way)
 }
 
-/// The logs after an entry that lack their seals and may have raised times. Only their content can
-/// tell. Times never fall, so the few files before each are enough.
-pub(super) fn unsealed_doubts(files: &[File], after: u64) -> Vec<usize> {
+/// The files that lack their seals, and may make the time of a position ambiguous: the full backup
+/// that it comes from, and later files that may have raised times. Times never fall, so the few
+/// files before each are enough.
+pub(super) fn unsealed_doubts(files: &[File], at: Position, used: &File) -> Vec<usize> {
     let is_doubted = |number: &usize| {
         let (file, before) = (files[*number], files[..*number].iter().rev().take(16));
-        !file.is_full() && file.index() > after && file.looks_raised(before)
+        let is_used = file == *used && file.is_full() && !file.is_unchained();
+        is_used && file.seal.is_none() || file.index() > at.index && file.looks_raised(before)
     };
     (0..files.len()).filter(is_doubted).collect()
+}
+
+/// The log whose content has the doubts of a file: itself, or one with the last entry of a full
+/// backup.
+pub(super) fn witness(files: &[File], number: usize) -> Option<usize> {
+    let index = files[number].index();
+    let has_entry = |log: &File| {
+        !log.is_missing && log.piece.after.is_some_and(|it| it < index) && log.index() >= index
+    };
+    if files[number].is_full() { files.iter().position(has_entry) } else { Some(number) }
 }
 
 /// Refuses the position that was found for a time in the file `used`, if another clock says
@@ -95,6 +107,8 @@ pub(super) fn must_be_unambiguous(
     let earlier = earlier.iter().filter(|file| file.index() < at.index);
     let by_earlier =
         earlier.clone().rfind(|it| (is_raised || it.is_unchained()) && is_before(used, it.clock()));
+    // The file with the later clock may have been pruned.
+    let by_earlier = by_earlier.or(is_raised.then_some(used));
     let is_sure = |file: &File, time: u64| {
         file.seal
             .is_none_or(|it| it.early <= SKEW_MILLIS_MAX || time.saturating_add(it.early) <= millis)

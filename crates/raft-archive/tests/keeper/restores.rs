@@ -508,5 +508,44 @@ fn a_later_log_that_may_show_a_wrong_clock_and_cannot_be_read_makes_a_time_ambig
     member.write("c", 10);
     member.store.lose("/seal/");
     member.store.rot("/log/", 2);
-    assert_has(&member.restore(second(30)), "a clock was wrong");
+    assert_has(&member.restore(second(30)), "/log/");
+}
+
+#[test]
+fn a_raised_time_stays_ambiguous_when_the_files_before_it_are_pruned() {
+    let mut member = Member::with("a");
+    member.pass(10);
+    let mut earlier = member.store.paths("/");
+    member.facts.clock -= 7_200_000;
+    member.apply("b");
+    member.pass(10);
+    assert_eq!(member.fulls()[..2], [0, 2]);
+    earlier.extend(member.store.paths("/log/"));
+    for path in earlier.iter().filter(|it| member.store.paths(it).len() == 1) {
+        member.store.lose(path);
+    }
+    assert_has(&member.restore(second(6)), "a clock was wrong");
+}
+
+#[test]
+fn a_full_backup_without_seal_and_log_serves_no_time() {
+    let mut member = Member::with("a");
+    member.pass(10);
+    member.store.lose("/seal/");
+    member.store.lose("/log/");
+    assert_has(&member.restore(second(6)), "lacks its seal");
+}
+
+#[test]
+fn a_later_full_backup_that_may_be_raised_and_has_no_log_makes_a_time_ambiguous() {
+    let mut member = Member::with("a");
+    member.facts.clock += 7_200_000;
+    member.write("b", 10);
+    member.store.fail("put seal", ErrorKind::PermissionDenied);
+    member.store.fail("put log", ErrorKind::PermissionDenied);
+    member.facts.clock -= 14_400_000;
+    member.apply("c");
+    member.pass(10);
+    assert_eq!(member.fulls().last(), Some(&3));
+    assert_has(&member.restore(second(30)), "lacks its seal");
 }
