@@ -260,18 +260,22 @@ impl<'a> Run<'a> {
         used: &File,
         state: &mut dyn Replay,
     ) -> Result<(), Error> {
-        let undated = |cause| Error::Undated { revision: at.revision, cause };
         let mut deciding = vec![*used];
         for number in plan::unsealed_doubts(&self.files, at, used) {
             let file = self.files[number];
-            let log = plan::witness(&self.files, number).ok_or_else(|| {
-                let path = self.history.path(&file.piece);
-                undated(format!("{path} lacks its seal, which tells whether a clock was wrong"))
-            })?;
-            if self.read_records(log, state)?.is_none() {
-                let cause = self.unusable.pop().unwrap_or_default();
-                return Err(undated(format!("the file that dates it cannot be read: {cause}")));
+            let (path, mut read) = (self.history.path(&file.piece), None);
+            let mut cause = format!("{path} lacks its seal, which tells whether a clock was wrong");
+            for log in plan::witnesses(&self.files, &file) {
+                if self.read_records(log, state)?.is_some() {
+                    read = Some(log);
+                    break;
+                }
+                cause = format!(
+                    "a file that dates it cannot be read: {}",
+                    self.unusable.pop().unwrap_or_default()
+                );
             }
+            let log = read.ok_or(Error::Undated { revision: at.revision, cause })?;
             deciding.extend((file == *used).then(|| self.files[log]));
         }
         deciding.iter().try_for_each(|it| plan::must_be_unambiguous(&self.files, millis, at, it))

@@ -184,7 +184,7 @@ impl Task {
             match self.history.delete(backup) {
                 Ok(()) => files += backup.len(),
                 Err(it) if it.is_denied() || failures.next().is_some() => {
-                    error = error.or(Some(it))
+                    error = error.or(Some(it));
                 }
                 Err(failed) => return Ok(Outcome::Pruned { until, files, error: Some(failed) }),
             }

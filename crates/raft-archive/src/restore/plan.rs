@@ -66,20 +66,24 @@ pub(super) fn way_to(
 pub(super) fn unsealed_doubts(files: &[File], at: Position, used: &File) -> Vec<usize> {
     let is_doubted = |number: &usize| {
         let (file, before) = (files[*number], files[..*number].iter().rev().take(16));
-        let is_used = file == *used && file.is_full() && !file.is_unchained();
+        // A full backup of version 0.2 may lack the check by which its name tells the version.
+        let is_old = || files[*number..].iter().any(File::is_unchained);
+        let is_used = file == *used && file.is_full() && file.index() > 1 && !is_old();
         is_used && file.seal.is_none() || file.index() > at.index && file.looks_raised(before)
     };
     (0..files.len()).filter(is_doubted).collect()
 }
 
-/// The log whose content has the doubts of a file: itself, or one with the last entry of a full
-/// backup.
-pub(super) fn witness(files: &[File], number: usize) -> Option<usize> {
-    let index = files[number].index();
+/// The logs whose content has the doubts of a file: those with its last entry, of which a log
+/// needs a copy of itself.
+pub(super) fn witnesses(files: &[File], file: &File) -> Vec<usize> {
     let has_entry = |log: &File| {
-        !log.is_missing && log.piece.after.is_some_and(|it| it < index) && log.index() >= index
+        let is_copy = (log.piece.after, log.index()) == (file.piece.after, file.index());
+        let has =
+            log.piece.after.is_some_and(|it| it < file.index()) && log.index() >= file.index();
+        has && (is_copy || file.is_full())
     };
-    if files[number].is_full() { files.iter().position(has_entry) } else { Some(number) }
+    (0..files.len()).filter(|it| !files[*it].is_missing && has_entry(&files[*it])).collect()
 }
 
 /// Refuses the position that was found for a time in the file `used`, if another clock says
@@ -108,7 +112,7 @@ pub(super) fn must_be_unambiguous(
     let by_earlier =
         earlier.clone().rfind(|it| (is_raised || it.is_unchained()) && is_before(used, it.clock()));
     // The file with the later clock may have been pruned.
-    let by_earlier = by_earlier.or(is_raised.then_some(used));
+    let by_earlier = by_earlier.or_else(|| is_raised.then_some(used));
     let is_sure = |file: &File, time: u64| {
         file.seal
             .is_none_or(|it| it.early <= SKEW_MILLIS_MAX || time.saturating_add(it.early) <= millis)

@@ -528,12 +528,28 @@ fn a_raised_time_stays_ambiguous_when_the_files_before_it_are_pruned() {
 }
 
 #[test]
-fn a_full_backup_without_seal_and_log_serves_no_time() {
-    let mut member = Member::with("a");
-    member.pass(10);
+fn a_full_backup_without_seal_and_log_serves_no_time_unless_it_has_no_entry() {
+    let mut member = Member::new(10, keep(9, 0));
+    member.pass(5);
+    member.store.lose("/seal/");
+    assert_eq!(member.restore(second(3)), "");
+    member.write("abc", 10);
     member.store.lose("/seal/");
     member.store.lose("/log/");
-    assert_has(&member.restore(second(6)), "lacks its seal");
+    assert_has(&member.restore(second(60)), "lacks its seal");
+}
+
+#[test]
+fn a_damaged_log_that_was_written_anew_makes_no_time_ambiguous() {
+    let mut member = Member::with("a");
+    member.pass(10);
+    member.write("b", 10);
+    // The damaged copy has the time of the file before it, as a raised one has.
+    let whole = member.store.paths("/log/").pop().unwrap();
+    let (head, rest) = whole.split_once("-t").unwrap();
+    let first = member.store.paths("/log/")[0].split_once("-t").unwrap().1[..13].to_owned();
+    member.store.files.lock().insert(format!("{head}-t{first}{}", &rest[13..]), b"damaged".into());
+    assert_eq!(member.restore(second(2)), "");
 }
 
 #[test]
