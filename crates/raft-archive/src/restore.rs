@@ -265,9 +265,11 @@ impl<'a> Run<'a> {
             let file = self.files[number];
             let (path, mut read) = (self.history.path(&file.piece), None);
             let mut cause = format!("{path} lacks its seal, which tells whether a clock was wrong");
+            let had_damage = self.has_damage;
             for log in plan::witnesses(&self.files, &file) {
                 if self.read_records(log, state)?.is_some() {
-                    read = Some(log);
+                    // A damaged copy of a later log is no file of this point.
+                    (read, self.has_damage) = (Some(log), had_damage);
                     break;
                 }
                 cause = format!(
@@ -276,7 +278,8 @@ impl<'a> Run<'a> {
                 );
             }
             let log = read.ok_or(Error::Undated { revision: at.revision, cause })?;
-            deciding.extend((file == *used).then(|| self.files[log]));
+            let decides = file == *used || plan::may_have_dated(&file, at, used);
+            deciding.extend(decides.then(|| self.files[log]));
         }
         deciding.iter().try_for_each(|it| plan::must_be_unambiguous(&self.files, millis, at, it))
     }

@@ -12,7 +12,7 @@ pub(crate) const SEAL_FOLDER: &str = "seal";
 pub(crate) const SHARED: &str = "shared";
 
 /// Each copy of a file is named a millisecond later, and there are fewer than this.
-const COPIES_MAX: u64 = 100;
+pub(crate) const COPIES_MAX: u64 = 100;
 
 /// A file of a history, as the lists of the store show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

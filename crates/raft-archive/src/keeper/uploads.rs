@@ -148,14 +148,15 @@ impl Keeper {
             };
             let mut dates = self.dates(after, facts);
             dates.bounds[1] = earliest_from(to.at.index);
-            // A later file that lowers these times passes its doubt on.
+            // A later file that lowers these times passes its doubt on. Without a seal, only a log
+            // can still tell it to a restore.
             let lowers = |file: &&File| {
                 file.index() >= to.at.index
                     && file.piece.end.millis.saturating_add(SKEW_MILLIS_MAX)
                         < dates.clock(to.at.millis)
             };
             let is_sure = |file: &File| {
-                file.seal.is_none_or(|it| it.raised.max(it.early) <= SKEW_MILLIS_MAX)
+                file.seal.map_or(!file.is_full(), |it| it.raised.max(it.early) <= SKEW_MILLIS_MAX)
                     && !file.looks_raised(view.files())
             };
             if !later.clone().filter(lowers).all(is_sure) {

@@ -2,7 +2,7 @@
 
 use super::Target;
 use crate::chain::Chains;
-use crate::seal::File;
+use crate::seal::{COPIES_MAX, File};
 use crate::{Error, Position};
 
 /// Clocks that differ by less than this count as equal.
@@ -61,17 +61,26 @@ pub(super) fn way_to(
 }
 
 /// The files that lack their seals, and may make the time of a position ambiguous: the full backup
-/// that it comes from, and later files that may have raised times. Times never fall, so the few
-/// files before each are enough.
+/// that it comes from, logs that may have dated it, and later files that may have raised times.
+/// Times never fall, so the few files before each are enough.
 pub(super) fn unsealed_doubts(files: &[File], at: Position, used: &File) -> Vec<usize> {
     let is_doubted = |number: &usize| {
         let (file, before) = (files[*number], files[..*number].iter().rev().take(16));
         // A full backup of version 0.2 may lack the check by which its name tells the version.
         let is_old = || files[*number..].iter().any(File::is_unchained);
         let is_used = file == *used && file.is_full() && file.index() > 1 && !is_old();
-        is_used && file.seal.is_none() || file.index() > at.index && file.looks_raised(before)
+        let is_source = may_have_dated(&file, at, used) && !is_old();
+        (is_used || is_source) && file.seal.is_none()
+            || file.index() > at.index && file.looks_raised(before)
     };
     (0..files.len()).filter(is_doubted).collect()
+}
+
+/// Whether the file `used` may have been written later than this log, and taken its time from it.
+pub(super) fn may_have_dated(log: &File, at: Position, used: &File) -> bool {
+    let is_other = !log.is_full() && !log.is_missing && !used.is_full() && !log.has_name_of(used);
+    let is_near = log.piece.end.millis.abs_diff(used.piece.end.millis) <= COPIES_MAX;
+    is_other && is_near && log.index() >= at.index
 }
 
 /// The logs whose content has the doubts of a file: those with its last entry, of which a log

@@ -565,3 +565,26 @@ fn a_later_full_backup_that_may_be_raised_and_has_no_log_makes_a_time_ambiguous(
     assert_eq!(member.fulls().last(), Some(&3));
     assert_has(&member.restore(second(30)), "lacks its seal");
 }
+
+#[test]
+fn a_log_that_takes_its_time_from_an_unsealed_file_does_not_vouch_for_it() {
+    for is_full in [true, false] {
+        let mut first = Member::new(if is_full { 60 } else { 3600 }, keep(0, 0));
+        first.write("a", 3);
+        first.pass(50);
+        first.store.fail("put seal", ErrorKind::PermissionDenied);
+        if is_full {
+            first.store.fail("put log", ErrorKind::PermissionDenied);
+        }
+        // One of two clocks is behind, so the file gets too early a time.
+        first.facts.peers = vec![Some(Peer::new(START - 20_000, 0, None)), None];
+        first.apply("b");
+        first.pass(35);
+        assert_eq!(first.fulls().contains(&2), is_full, "{}", first.said());
+        let mut next = first.copy(true);
+        next.facts.peers.clear();
+        next.store.heal();
+        next.pass(10);
+        assert_has(&next.restore(second(52)), "a clock was wrong");
+    }
+}
