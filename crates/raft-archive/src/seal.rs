@@ -77,7 +77,7 @@ impl File {
         self.piece.end.millis.saturating_sub(self.seal.map_or(0, |seal| seal.raised))
     }
 
-    /// Whether it lacks its seal, and has the time of an earlier file, as a raised or undated one has.
+    /// Whether it lacks its seal and has an earlier file's time, as a raised or undated one has.
     pub(crate) fn looks_raised<'a>(&self, mut files: impl Iterator<Item = &'a Self>) -> bool {
         let is_as_late = |it: &Self| {
             it.index() < self.index()

@@ -156,7 +156,8 @@ impl Keeper {
                         < dates.clock(to.at.millis)
             };
             let is_sure = |file: &File| {
-                file.seal.map_or(!file.is_full(), |it| it.raised.max(it.early) <= SKEW_MILLIS_MAX)
+                let skew = file.seal.map(|it| it.raised.max(it.early));
+                skew.map_or_else(|| !file.is_full(), |it| it <= SKEW_MILLIS_MAX)
                     && !file.looks_raised(view.files())
             };
             if !later.clone().filter(lowers).all(is_sure) {
