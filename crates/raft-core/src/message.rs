@@ -193,6 +193,7 @@ pub struct AppendEntriesResponse {
     pub result: AppendResult,
     /// Whether the sender is fit to lead: its disk has space for proposals, and its host does not
     /// keep it from leading. A leader that is not fit transfers leadership to a node that is.
+    /// A learner sets it once it has applied the log up to its membership.
     pub has_room: bool,
 }
 

@@ -266,10 +266,19 @@ impl ServerState {
             && self.now.since(*self.declined_at.get_or_insert(self.now)) < wait_max
     }
 
-    /// Whether a leader should transfer leadership to this node. Responses carry this as
-    /// `has_room`.
+    /// Whether a leader should transfer leadership to this node.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
         self.host.has_disk_space && !self.host.avoids_leading && !self.replica.is_set_back()
+    }
+
+    /// Whether this node is ready for more than it does: a voter to lead, and a learner to vote. A
+    /// learner has to be able to serve first. Responses carry this as `has_room`.
+    pub(crate) fn is_ready(&self) -> bool {
+        if self.is_voter() {
+            return self.is_fit_to_lead();
+        }
+        let covered = self.log.snapshot().map_or(Index::ZERO, |it| it.last_included.index);
+        self.last_applied >= covered.max(self.membership.last_change().index)
     }
 
     /// Whether a committed change took the vote of this node (thesis §4.2.2).

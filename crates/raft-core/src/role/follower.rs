@@ -223,7 +223,7 @@ impl Follower {
         request: &AppendEntries,
         result: AppendResult,
     ) -> AppendEntriesResponse {
-        AppendEntriesResponse { round: request.round, result, has_room: state.is_fit_to_lead() }
+        AppendEntriesResponse { round: request.round, result, has_room: state.is_ready() }
     }
 
     fn respond(

@@ -302,9 +302,10 @@ impl Leader {
         is_news
     }
 
-    /// Whether a learner has caught up, and stays so.
+    /// Whether a learner has caught up, stays so, and has loaded its state.
     pub(super) fn keeps_up(&self, node: NodeId) -> bool {
-        self.progress.get(&node).is_some_and(|it| it.catch_up_rounds() >= CATCH_UP_ROUNDS)
+        let is_ready = |it: &Progress| it.catch_up_rounds() >= CATCH_UP_ROUNDS && it.is_fit_to_lead;
+        self.progress.get(&node).is_some_and(is_ready)
     }
 
     /// Promotes the learners that keep up, as far as the limit of voters allows.

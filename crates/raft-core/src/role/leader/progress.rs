@@ -50,7 +50,7 @@ pub(crate) struct Progress {
     heard: Option<Time>,
     /// Whether the connection broke and the follower has not answered since.
     is_unreachable: bool,
-    /// Whether the follower is fit to lead, according to its last response.
+    /// Whether the follower is fit to lead, or as a learner to vote, by its last response.
     pub(super) is_fit_to_lead: bool,
     in_contact: bool,
     /// The incarnation of the follower in this session.
