@@ -3,6 +3,7 @@
 //! *Same log, same answers, on every node.* Whatever decides inside `apply` comes from the command:
 //! no clock, no randomness, no order of a hash map.
 
+mod boxed;
 mod in_memory;
 mod items;
 
@@ -116,8 +117,21 @@ pub trait StateMachine: Send + 'static {
         EntryId::ZERO
     }
 
-    /// A hash of the whole state, if it has one: compared across nodes at equal indexes.
+    /// A hash of the whole state, if it has one. The simulator compares it at equal indexes.
     fn digest(&self) -> Option<u64> {
+        None
+    }
+
+    /// Freezes the present state for a hash, which running nodes compare from time to time, and
+    /// after a bootstrap. Equal states must give equal hashes. Cheap: the function is called later,
+    /// on another thread.
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        None
+    }
+
+    /// `Some(self)` if the state machine keeps its data on disk together with the records of its
+    /// node. Those take the place of [`applied`](Self::applied).
+    fn durable(&mut self) -> Option<&mut dyn Durable> {
         None
     }
 
@@ -126,6 +140,28 @@ pub trait StateMachine: Send + 'static {
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {
         None
     }
+}
+
+/// Computes the hash of a frozen state; `None` if that fails.
+pub type Fingerprint = Box<dyn FnOnce() -> Option<u64> + Send>;
+
+/// A [`StateMachine`] whose data outlives its process. Its node stores records in the transactions
+/// of the commands, which say what the data is: its history, its last entry, and the answers that
+/// clients may ask for again. `raft_runtime::database` has the typed form.
+pub trait Durable {
+    /// All records with their keys, in any order.
+    ///
+    /// # Errors
+    ///
+    /// [`FatalError`] stops the node, here and in the other methods.
+    fn records(&self) -> Result<Vec<(u64, Bytes)>, FatalError>;
+
+    /// Writes these records, deletes those without a value, and commits that with all changes since
+    /// the last call. A crash may undo whole commits, unless a later one had `sync`.
+    fn commit(&mut self, records: &[(u64, Option<Bytes>)], sync: bool) -> Result<(), FatalError>;
+
+    /// Deletes data and records. The state machine has its initial state afterwards.
+    fn delete(&mut self) -> Result<(), FatalError>;
 }
 
 /// Whether a caller waits at this node for the answer to a command.
@@ -341,6 +377,11 @@ impl FatalError {
     /// there is one.
     pub fn new(reason: impl Into<String>) -> Self {
         Self { reason: reason.into() }
+    }
+
+    /// What failed.
+    pub fn reason(&self) -> &str {
+        &self.reason
     }
 }
 

@@ -18,11 +18,15 @@ impl Clock {
         Self::time(self.0.elapsed())
     }
 
+    /// The time of day.
+    #[expect(clippy::disallowed_methods, reason = "it decides only when old copies are deleted")]
+    pub(crate) fn since_1970() -> Duration {
+        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+    }
+
     /// The time of day at which this clock started, in seconds since 1970.
-    #[expect(clippy::disallowed_methods, reason = "shown to people; it decides nothing")]
     pub(crate) fn unix_seconds_at_zero(self) -> u64 {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        now.saturating_sub(self.0.elapsed()).as_secs()
+        Self::since_1970().saturating_sub(self.0.elapsed()).as_secs()
     }
 
     /// Converts an instant; earlier ones become the start of the clock.

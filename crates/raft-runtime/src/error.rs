@@ -163,6 +163,11 @@ pub enum ReadError {
         /// The cause and the remedy.
         reason: String,
     },
+    /// The [database](crate::database::Database) gave no view of its state.
+    Database {
+        /// Its error.
+        reason: String,
+    },
 }
 
 impl ReadError {
@@ -182,6 +187,7 @@ impl fmt::Display for ReadError {
                 f.write_str("lease reads are disabled: configure them with with_lease_reads")
             }
             Self::NotAdmitted { reason } => f.write_str(reason),
+            Self::Database { reason } => write!(f, "the database cannot be read: {reason}"),
             Self::Stopped => f.write_str("the node stopped or left the group"),
         }
     }
@@ -336,6 +342,20 @@ pub enum StartError {
         /// The new group.
         new: GroupId,
     },
+    /// The copy of a replica cannot be written, so it was not discarded.
+    NoCopy {
+        /// The group.
+        group: GroupId,
+        /// The error of the disk.
+        reason: String,
+    },
+    /// The database of a replica cannot be deleted, so its log was kept, too.
+    Database {
+        /// The group.
+        group: GroupId,
+        /// The error of the database.
+        error: FatalError,
+    },
     /// This node has left the group, or waits to be added to it, and can only come back as a new
     /// member.
     HasLeft {
@@ -412,6 +432,16 @@ impl fmt::Display for StartError {
                     ),
                 }
             }
+            Self::NoCopy { group, reason } => write!(
+                f,
+                "cannot keep a copy of group {group}: {reason}; free some space, or use \
+                 `without_copies` or `force_remove`"
+            ),
+            Self::Database { group, error } => write!(
+                f,
+                "cannot delete the database of group {group}: {error}; delete its files, and \
+                 call `force_remove`"
+            ),
             Self::HasLeft { group } => write!(
                 f,
                 "this node has voted in group {group} before and has no data of it, so it cannot \
@@ -452,6 +482,8 @@ impl std::error::Error for StartError {
             | Self::AlreadyRunning { .. }
             | Self::Splits { .. }
             | Self::HasLeft { .. }
+            | Self::NoCopy { .. }
+            | Self::Database { .. }
             | Self::Stopped => None,
         }
     }

@@ -2,6 +2,7 @@
 //! out operations on all groups of a cluster.
 
 mod create;
+pub(crate) mod deletion;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 pub(crate) mod group_host;

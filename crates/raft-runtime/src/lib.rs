@@ -39,8 +39,9 @@
 //! # }
 //! ```
 //!
-//! An application that works with bytes, or keeps its data in a database, implements
-//! [`StateMachine`] instead and uses a [`Raft`] handle. The guide in `docs/library` begins with a
+//! An application that keeps its data in a database implements [`database::Database`] instead. One
+//! that works with bytes implements [`StateMachine`], and uses a [`Raft`] handle.
+//! The guide in `docs/library` begins with a
 //! first application; the programs in `examples` are complete.
 //!
 //! This page lists what a first program needs. The modules have the rest by subject, and each of

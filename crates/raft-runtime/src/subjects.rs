@@ -7,13 +7,21 @@
 /// sessions, and the check of types before a release.
 pub mod application {
     pub use raft_core::{
-        Awaited, EntryId, InMemoryStateMachine, Index, SessionTag, SnapshotCursor, SnapshotItems,
-        SnapshotMeta, SnapshotSource, Splittable, Term,
+        Awaited, EntryId, Fingerprint, InMemoryStateMachine, Index, SessionTag, SnapshotCursor,
+        SnapshotItems, SnapshotMeta, SnapshotSource, Splittable, Term,
     };
 
     pub use crate::handle::session::Request;
     #[cfg(feature = "serde")]
     pub use crate::typed::{compatibility::check_types, state::TypedStateMachine};
+}
+
+/// A state in a database of your own. These names are not in the root of the crate, because other
+/// crates have them, too.
+#[cfg(feature = "serde")]
+pub mod database {
+    pub use crate::typed::database::{Database, DatabaseStateMachine};
+    pub use crate::typed::replicated_database::ReplicatedDatabase;
 }
 
 /// The members of a group, their changes, and the nodes that run groups.
@@ -82,8 +90,8 @@ pub mod persistence {
     pub use raft_core::Restored;
     pub use raft_storage::disk::{Disk, DiskLock, RealDisk};
     pub use raft_storage::{
-        Corruption, FileOptions, NewestSnapshot, RecoveryReport, RefoundError, Refounded,
-        SnapshotCompression, SnapshotManager, Storage, StorageError, SyncMode, inspect,
+        Corruption, Discarded, FileOptions, NewestSnapshot, RecoveryReport, RefoundError,
+        Refounded, SnapshotCompression, SnapshotManager, Storage, StorageError, SyncMode, inspect,
     };
 
     pub use crate::node::open::{bootstrap, force_new_cluster};

@@ -2,9 +2,12 @@
 //! can read the data that it finds.
 
 pub(crate) mod compatibility;
+pub(crate) mod database;
 pub(crate) mod encoding;
 mod groups;
+mod proposer;
 pub(crate) mod replicated;
+pub(crate) mod replicated_database;
 pub(crate) mod schema;
 pub(crate) mod state;
 pub(crate) mod state_lock;

@@ -13,6 +13,7 @@
 //! The applier is the same code in production and in simulation; a host only gives it a thread.
 
 mod position;
+mod records;
 mod split;
 
 use std::collections::BTreeMap;
@@ -20,15 +21,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use raft_core::codec::put_varint;
+use raft_core::codec::{decode_membership, put_varint};
 use raft_core::{
     Applied, Apply, Awaited, Capture, Checksum, Entry, EntryId, Execution, FatalError, GroupId,
-    Index, Payload, PayloadKind, Restore, SessionError, SessionTable, SnapshotCursor,
+    Index, Payload, PayloadKind, Restore, SessionError, SessionTable, SessionTag, SnapshotCursor,
     SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Ticket,
 };
 
+pub(crate) use self::position::newest_membership;
+use self::records::{Lineage, Records};
 use self::split::{Context, NOT_SPLITTABLE, Splits};
 pub use self::split::{NewGroup, Split, SplitRefusal, SplitStep};
+use crate::Copies;
 use crate::seal::is_sealed;
 
 /// A state machine with its client sessions and its pending reads.
@@ -40,6 +44,11 @@ pub struct Applier {
     held: EntryId,
     /// Whether the log lacked that entry then.
     is_unconfirmed: bool,
+    /// Set for a durable state machine that runs on a log, as is `lineage`, that of `reached`.
+    records: Option<Box<Records>>,
+    lineage: Lineage,
+    /// Where a database of this group is copied before it is replaced.
+    copies: Option<(GroupId, Arc<Copies>)>,
     /// The sessions as of `reached`.
     sessions: SessionTable,
     /// The entry that brought the membership as of `reached`.
@@ -94,6 +103,9 @@ impl Applier {
             reached: EntryId::ZERO,
             held,
             is_unconfirmed: false,
+            records: None,
+            lineage: Lineage::default(),
+            copies: None,
             sessions: SessionTable::default(),
             members_at: EntryId::ZERO,
             splits: Splits::default(),
@@ -128,6 +140,7 @@ impl Applier {
         snapshot: Option<(&SnapshotMeta, &mut dyn SnapshotSource)>,
     ) -> Result<Self, FatalError> {
         let mut applier = Self::new(machine);
+        applier.read_records()?;
         if let Some((meta, source)) = snapshot {
             applier.load_snapshot(meta, source)?;
         }
@@ -141,14 +154,14 @@ impl Applier {
     ///
     /// [`SnapshotError`] of the state machine.
     pub fn try_snapshot(mut self, source: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-        if self.held != EntryId::ZERO {
+        if self.held != EntryId::ZERO || self.machine.durable().is_some() {
             return Ok(());
         }
         self.machine.restore(&mut open(source)?.2)
     }
 
     /// Continues from a snapshot that covers more than `reached`.
-    fn load_snapshot(
+    pub(crate) fn load_snapshot(
         &mut self,
         meta: &SnapshotMeta,
         source: &mut dyn SnapshotSource,
@@ -157,13 +170,39 @@ impl Applier {
         let fault =
             |error: SnapshotError| FatalError::new(format!("snapshot of {covered}: {error}"));
         let (sessions, splits, mut content) = open(source).map_err(fault)?;
+        self.replace_if_foreign(meta)?;
+        self.lineage = Lineage::of(&meta.membership);
         if covered.index > self.held.index {
+            if let Some((records, machine)) = self.records.as_mut().zip(self.machine.durable()) {
+                records.void(machine)?;
+            }
             self.machine.restore(&mut content).map_err(fault)?;
             self.machine.end_batch(covered)?;
+            if let Some((records, machine)) = self.records.as_mut().zip(self.machine.durable()) {
+                records.begin(machine, (covered, self.lineage), &sessions)?;
+            }
         }
         (self.sessions, self.reached) = (sessions, covered);
         (self.splits, self.members_at) = (splits, meta.membership.id());
         self.announce_split()
+    }
+
+    /// Tells the state machine that it holds the entries up to `last`, or those that it came with.
+    fn end_batch(&mut self, last: EntryId) -> Result<(), FatalError> {
+        self.machine.end_batch(if self.held.index > last.index { self.held } else { last })?;
+        let Some((records, machine)) = self.records.as_mut().zip(self.machine.durable()) else {
+            return Ok(());
+        };
+        records.commit(machine, (last, self.lineage), &self.sessions)
+    }
+
+    pub(crate) fn into_machine(self) -> Box<dyn StateMachine> {
+        self.machine
+    }
+
+    /// The answer that a repeated command would get here, if it is kept.
+    pub fn kept_answer(&self, tag: SessionTag) -> Option<Bytes> {
+        self.sessions.answer(tag).cloned()
     }
 
     fn announce_split(&mut self) -> Result<(), FatalError> {
@@ -238,7 +277,7 @@ impl Applier {
         source: &mut dyn SnapshotSource,
     ) -> Result<(Applied, Vec<Answer>), FatalError> {
         if restore.snapshot().last_included.index > self.reached.index {
-            self.compare_entry(restore.snapshot().last_included, false)?;
+            self.compare_snapshot(restore.snapshot())?;
             self.load_snapshot(restore.snapshot(), source)?;
         }
         let mut answers = Vec::new();
@@ -297,11 +336,11 @@ impl Applier {
                 if self.pulse.is_abandoned.load(Ordering::Relaxed) {
                     return Err(FatalError::new("its node has stopped"));
                 }
-                self.reached = entry.id;
+                self.reach(entry.id)?;
             }
             answers.extend(ticket.map(|(_, ticket)| Answer { ticket: *ticket, id, bytes }));
         }
-        self.machine.end_batch(self.applied())?;
+        self.end_batch(self.reached)?;
         self.answer_reads(&mut answers);
         Ok((apply.into_applied(), answers))
     }
@@ -319,9 +358,9 @@ impl Applier {
             }
             self.compare_entry(entry.id, false)?;
             self.execute(entry, Awaited::No)?;
-            self.reached = entry.id;
+            self.reach(entry.id)?;
         }
-        self.machine.end_batch(self.applied())
+        self.end_batch(self.reached)
     }
 
     /// The data of a snapshot of the present state.
@@ -348,6 +387,9 @@ impl Applier {
         }
         if payload.kind() == PayloadKind::Membership {
             self.members_at = *id;
+            if self.records.is_some() {
+                self.lineage = Lineage::of(&decode_membership(payload.bytes().clone())?);
+            }
         }
         if payload.kind() != PayloadKind::Command {
             return Ok(Execution { id: *id, answer: Ok(Bytes::new()) });
@@ -366,6 +408,10 @@ impl Applier {
             answer.transpose()
         };
         if let Some(tag) = payload.session() {
+            let Some(records) = &mut self.records else {
+                return self.sessions.execute(*id, tag, payload.bytes(), apply);
+            };
+            let apply = || apply().map(|new| records.answer(id.index, new));
             return self.sessions.execute(*id, tag, payload.bytes(), apply);
         }
         let answer = apply()?.ok_or(SessionError::AnswerGone);
@@ -382,7 +428,7 @@ impl Applier {
         let answer = self.splits.execute(*id, payload.bytes().clone(), context)?;
         if self.pending_split().is_some_and(|(begun, _)| begun == *id) {
             // A state machine on disk reads the part from what it has written.
-            self.machine.end_batch(if id.index > self.held.index { *id } else { self.held })?;
+            self.end_batch(*id)?;
             self.announce_split()?;
         }
         Ok(answer)

@@ -53,7 +53,8 @@
 //! interface to files, which simulators implement · `snapshot.rs` and `snapshot/*` snapshots
 //! (`manifest.rs` is the format, `compression.rs` compresses chunks, `receive.rs` receives from
 //! peers) · `bootstrap.rs` initializes a storage from a state, `force_new_cluster.rs` from the log
-//! of a survivor · `seal.rs` the checksum of a payload · `applier.rs` · `contract.rs`.
+//! of a survivor · `seal.rs` the checksum of a payload · `applier.rs` · `discarded.rs` copies
+//! of replicas that were discarded · `contract.rs`.
 //! `docs/internals/WAL_FORMAT.md` and `docs/internals/SNAPSHOT_FORMAT.md` describe the formats.
 //!
 //! # Caveats
@@ -68,8 +69,10 @@ mod applier;
 mod bootstrap;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
+mod discarded;
 pub mod disk;
 mod error;
+mod fields;
 mod file;
 mod force_new_cluster;
 mod identify;
@@ -83,6 +86,9 @@ mod storage;
 pub use self::applier::Pulse;
 pub use self::applier::{Answer, Applier, NewGroup, Query, Split, SplitRefusal, SplitStep};
 pub use self::bootstrap::{BootstrapError, FIRST, begin_history, bootstrap, bootstrap_group};
+#[doc(hidden)]
+pub use self::discarded::Copies;
+pub use self::discarded::Discarded;
 pub use self::error::{Corruption, RuleError, StorageError};
 pub use self::file::{Alignment, FileOptions, FileStorage, RecoveryReport, TornTail};
 pub use self::seal::seal_command;

@@ -183,6 +183,21 @@ impl SnapshotManager {
         self
     }
 
+    /// The snapshots in a directory below this one; `None` if it is missing and not to be created.
+    pub(crate) fn below(&self, name: &str, creates: bool) -> Result<Option<Self>, SnapshotError> {
+        let directory = self.directory.join(name);
+        if !creates && !self.disk.list(&directory).is_ok_and(|files| !files.is_empty()) {
+            return Ok(None);
+        }
+        let manager = Self::open_with(Arc::clone(&self.disk), directory)?;
+        Ok(Some(manager.with_compression(self.compression)))
+    }
+
+    /// The groups that have snapshots.
+    pub(crate) fn groups(&self) -> BTreeSet<GroupId> {
+        self.state().published.keys().map(|(group, _)| *group).collect()
+    }
+
     /// Syncs the directory and its parent, because a log drops the entries that a snapshot in it
     /// covers. Names given by a killed process may not be durable either.
     fn create_directory(&self) -> Result<(), SnapshotError> {

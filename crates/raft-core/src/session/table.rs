@@ -134,6 +134,29 @@ impl SessionTable {
         Self { inherited: self.inherited + index.get(), client_offset: random, ..self.clone() }
     }
 
+    /// The answer that a repeated command would get, if it is kept.
+    pub fn answer(&self, tag: SessionTag) -> Option<&Bytes> {
+        self.sessions.get(&tag.client)?.executed.get(&tag.serial)?.answer.as_ref()
+    }
+
+    /// Whether the answer to the command of this entry is kept.
+    pub fn keeps_answer_of(&self, index: Index) -> bool {
+        self.kept.contains(&index.plus(self.inherited))
+    }
+
+    /// The place of the oldest answer that is kept, for [`evict_before`](Self::evict_before).
+    pub fn oldest_answer(&self) -> u64 {
+        self.kept.first().map_or(u64::MAX, |at| at.get())
+    }
+
+    /// Evicts the answers that another table had evicted. A replay that lacks some answers needs
+    /// this, because it does not reach the limit of their bytes when the first run did.
+    pub fn evict_before(&mut self, oldest_answer: u64) {
+        while self.oldest_answer() < oldest_answer {
+            self.evict_oldest();
+        }
+    }
+
     /// Number of open sessions.
     pub fn len(&self) -> usize {
         self.sessions.len()
@@ -207,15 +230,18 @@ impl SessionTable {
         {
             self.give_up(*client, *serial);
         }
-        while self.kept_bytes > self.limits.answer_bytes_max
-            && let Some(oldest) = self.kept.pop_first()
-        {
-            let (client, serial) = self.done[&oldest];
-            let session = self.sessions.get_mut(&client);
-            let executed = session.and_then(|session| session.executed.get_mut(&serial));
-            let answer = executed.and_then(|executed| executed.answer.take());
-            self.kept_bytes -= answer.map_or(0, |answer| answer.len() as u64);
+        while self.kept_bytes > self.limits.answer_bytes_max && !self.kept.is_empty() {
+            self.evict_oldest();
         }
+    }
+
+    fn evict_oldest(&mut self) {
+        let Some(oldest) = self.kept.pop_first() else { return };
+        let (client, serial) = self.done[&oldest];
+        let session = self.sessions.get_mut(&client);
+        let executed = session.and_then(|session| session.executed.get_mut(&serial));
+        let answer = executed.and_then(|executed| executed.answer.take());
+        self.kept_bytes -= answer.map_or(0, |answer| answer.len() as u64);
     }
 
     /// The table as bytes, for a snapshot.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_core::{GroupId, NodeId, RaftConfig};
+use raft_storage::Copies;
 use tokio::sync::watch;
 
 use crate::error::End;
@@ -24,6 +25,7 @@ pub(crate) struct Running {
     /// Set when the node has stopped.
     pub(crate) ended: watch::Receiver<Option<End>>,
     pub(crate) timeouts: Timeouts,
+    pub(crate) copies: Arc<Copies>,
 }
 
 /// Time limits derived from the configuration, and the sampling of traces.

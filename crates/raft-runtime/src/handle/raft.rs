@@ -12,8 +12,7 @@ use raft_core::{
     EntryId, GroupId, Index, NodeId, RoleName, SnapshotError, SnapshotMeta, Status, Term, Ticket,
     Time, Trouble,
 };
-use raft_storage::Applier;
-use raft_storage::Query;
+use raft_storage::{Applier, Discarded, Query};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -559,6 +558,18 @@ impl Raft {
     /// log up to it, except for the entries that followers still need.
     pub fn compact_log(&self) {
         self.node.inputs.push(Input::Compact);
+    }
+
+    /// The copies that this node keeps for a day of what it has discarded of this group, such as a
+    /// database of another history. It blocks.
+    ///
+    /// # Errors
+    ///
+    /// [`SnapshotError`] if their directory cannot be read.
+    pub fn discarded(&self) -> Result<Vec<Discarded>, SnapshotError> {
+        let mut all = self.node.copies.list()?;
+        all.retain(|copy| copy.group == self.group());
+        Ok(all)
     }
 
     /// Subscribes to the events of this node, such as changes of role and membership with their

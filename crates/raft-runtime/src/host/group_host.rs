@@ -19,6 +19,7 @@ use crate::driver::executor::Executor;
 use crate::driver::registry::Registry;
 use crate::error::{Halted, StartError};
 use crate::handle::raft::Raft;
+use crate::host::deletion::OwnData;
 use crate::host::managed::Program;
 use crate::host::monitoring::Totals;
 use crate::host::new_group::Splits;
@@ -98,6 +99,8 @@ pub(super) struct Inner {
     pub(super) idle: Mutex<BTreeMap<GroupId, Idle>>,
     /// Held while groups are created or deleted, so that these do not interleave.
     pub(super) changing: Mutex<()>,
+    /// The databases of the groups that were started.
+    pub(super) databases: Mutex<BTreeMap<GroupId, Arc<OwnData>>>,
     pub(super) splits: Mutex<Splits>,
     pub(super) totals: Mutex<Totals>,
     pub(super) is_stopping: AtomicBool,
@@ -174,6 +177,7 @@ impl GroupHost {
             program: OnceLock::new(),
             idle: Mutex::new(stored.into_iter().map(|id| (id, Idle::NotStarted)).collect()),
             changing: Mutex::default(),
+            databases: Mutex::default(),
             splits: Mutex::default(),
             totals: Mutex::default(),
             is_stopping: AtomicBool::new(false),

@@ -21,6 +21,7 @@ use raft_storage::{Applier, FIRST, Storage, begin_history};
 use crate::error::StartError;
 use crate::handle::raft::Consistency;
 use crate::host::create::write;
+use crate::host::deletion::READ_BYTES;
 use crate::host::group_host::{GroupHost, Idle};
 use crate::host::managed::guarded;
 use crate::host::plan::{Plan, Planner, Task, lag, unsettled};
@@ -28,9 +29,6 @@ use crate::host::requests::{Replica, Step};
 use crate::host::split::is_split_from;
 use crate::host::survey::{Group, can_work};
 use crate::node::open::{random_u64, read_log, restore_state};
-
-/// Entries of this many bytes are held in memory at once.
-const REPLAY_BYTES: u64 = 1 << 20;
 
 /// A restore deletes the replicas of other histories whatever their entries are.
 pub(super) const ALL: Index = Index::new(u64::MAX);
@@ -251,11 +249,13 @@ impl GroupHost {
         let new = new.ok_or("the split has ended")?;
         let before = Origin::Group(Some(new.split.history));
         let state = move |host: &Self| {
-            let recover = host.configured(id).recover.ok_or(NO_PROGRAM)?;
+            let recover = host.configured(id).applier.ok_or(NO_PROGRAM)?;
             let opened = &host.inner.resources.opened;
             let written = new.write(&opened.manager);
             let (snapshot, _) = written.map_err(|it| StartError::Snapshot(it.to_string()))?;
-            restore_state(recover, opened, id, Some(&snapshot))
+            let (base, snapshot) = (snapshot.last_included, Some(snapshot));
+            let log = Restored { snapshot, base, last: base, ..Restored::default() };
+            restore_state(recover, opened, id, &log)
         };
         let members = self.successors(&group.membership().await);
         self.begin_history(id, members, FIRST, before, state)
@@ -283,16 +283,15 @@ impl GroupHost {
     /// The state after all entries of the log of a group.
     fn replay(&self, id: GroupId) -> Result<Applier, StartError> {
         let group = self.configured(id);
-        let (state, compare_types) = (group.recover, group.compare_types);
+        let (state, compare_types) = (group.applier, group.compare_types);
         let state = state.ok_or(NO_PROGRAM)?;
         let log = self.with_storage(move |storage| read_log(storage, id, compare_types))??.restored;
         let opened = &self.inner.resources.opened;
-        let mut applier = restore_state(state, opened, id, log.snapshot.as_ref())?;
-        applier.compare_with(&log).map_err(|error| StartError::Snapshot(error.to_string()))?;
+        let mut applier = restore_state(state, opened, id, &log)?;
         let mut next = log.covered().index.next();
         while next <= log.last.index {
             let range = next..log.last.index.next();
-            let entries = self.with_storage(move |it| it.entries(id, range, REPLAY_BYTES))?;
+            let entries = self.with_storage(move |it| it.entries(id, range, READ_BYTES))?;
             let entries = entries.map_err(StartError::Storage)?;
             let damaged = || StartError::Snapshot(format!("entry {next} is damaged on this disk"));
             next = entries.last().ok_or_else(damaged)?.id.index.next();
@@ -362,7 +361,11 @@ impl GroupHost {
         if origin == Origin::Backup {
             self.try_backup(id, history)?;
         }
-        self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))?
+        self.keep_copy(id, &old)?;
+        self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))??;
+        // If this fails, the start replaces the database or reports why it cannot.
+        drop(self.delete_database(id, &old, true));
+        Ok(())
     }
 
     /// Fails if the program cannot load the first snapshot of a history, so that the old log stays.
@@ -371,8 +374,7 @@ impl GroupHost {
         let is_first =
             |it: &SnapshotMeta| it.membership.history().map(History::id) == Some(history);
         let first = manager.list_of(id).into_iter().find(is_first).ok_or(SnapshotError::Gone);
-        let empty = self.configured(id).recover.ok_or(NO_PROGRAM)?(None);
-        let empty = empty.map_err(|error| StartError::Snapshot(error.to_string()))?;
+        let empty = self.configured(id).applier.ok_or(NO_PROGRAM)?();
         let tried = first.and_then(|it| empty.try_snapshot(&mut *manager.open_source(id, it.id)?));
         tried.map_err(|error| StartError::Snapshot(error.to_string()))
     }

@@ -1,23 +1,24 @@
-//! The life of one replica on a host: its start, its end, and the deletion of its data.
+//! The life of one replica on a host: its start and its end.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use raft_core::{ChangeError as ChangeRefusal, EntryId, GroupId, NodeId, StateMachine};
-use raft_storage::{Applier, Storage};
-use tokio::sync::{oneshot, watch};
+use raft_core::{EntryId, GroupId, StateMachine};
+use raft_storage::Applier;
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::driver::group_loop::GroupLoop;
 use crate::driver::registry::Typed;
-use crate::driver::snapshot_thread::{self, GroupQueue};
-use crate::error::{ChangeError, End, Halted, StartError};
+use crate::driver::snapshot_thread::GroupQueue;
+use crate::error::{End, Halted, StartError};
 use crate::handle::raft::Raft;
+use crate::host::deletion::{Deletion, OwnData};
 use crate::host::group_host::{GroupHost, Idle};
 use crate::host::monitoring::lacks_vote;
-use crate::node::open::{CompareTypes, Recover, read_log, recover};
+use crate::node::open::{CompareTypes, NewApplier, read_log, recover};
 use crate::node::resources::{close_group, new_queue};
 use crate::shared::input::Input;
 use crate::telemetry::event_log::Event;
@@ -28,7 +29,8 @@ use crate::telemetry::event_log::Event;
 pub struct GroupBuilder {
     host: GroupHost,
     id: GroupId,
-    pub(super) recover: Option<Recover>,
+    pub(super) applier: Option<NewApplier>,
+    pub(crate) database: Option<OwnData>,
     pub(crate) compare_types: Option<CompareTypes>,
     pub(crate) application_version: u32,
     pub(crate) make_typed: Option<MakeTyped>,
@@ -46,7 +48,8 @@ impl GroupBuilder {
 
     /// Sets the state machine of the group. Required.
     pub fn state_machine(mut self, machine: impl StateMachine) -> Self {
-        self.recover = Some(Box::new(|snapshot| Applier::recovered(machine, snapshot)));
+        self.applier = Some(Box::new(|| Applier::new(machine)));
+        self.database = None;
         self
     }
 
@@ -68,9 +71,8 @@ impl GroupBuilder {
     /// Starts the group in the place that was reserved for it.
     pub(super) fn start_in(self, queue: GroupQueue) -> Result<(Raft, Option<Typed>), StartError> {
         self.refusal.map_or(Ok(()), Err)?;
-        let Self {
-            host, id, recover: state, compare_types, application_version, make_typed, ..
-        } = self;
+        let Self { host, id, applier: state, compare_types, application_version, .. } = self;
+        host.inner.databases.lock().extend(self.database.map(|it| (id, Arc::new(it))));
         let (resources, _entered) = (&host.inner.resources, queue.span.clone().entered());
         let state = state.ok_or(StartError::Missing("state machine"))?;
         let log = host.with_storage(move |storage| read_log(storage, id, compare_types))??;
@@ -82,7 +84,7 @@ impl GroupBuilder {
         let new_groups = recovered.applier.take_new_groups();
         resources.registry.update_peer_list(&*resources.transport, id, recovered.node.peer_list());
         let (raft, group, ended) = resources.group(queue, recovered, &settings);
-        let typed = make_typed.map(|make| make(raft.clone()));
+        let typed = self.make_typed.map(|make| make(raft.clone()));
         resources.registry.started(id, &raft.node, typed.clone());
         host.inner.idle.lock().remove(&id);
         resources.events.record(id, &Event::Started);
@@ -105,7 +107,8 @@ impl GroupHost {
         GroupBuilder {
             host: self.clone(),
             id,
-            recover: None,
+            applier: None,
+            database: None,
             compare_types: None,
             application_version: 0,
             make_typed: None,
@@ -144,8 +147,12 @@ impl GroupHost {
                 close_group(group, outcome, |group| drop(group.application.stop(patience, false)));
             ended.send_replace(Some(end));
             // The entries of a group that was left would keep the shared log from shrinking.
-            if has_left && let Err(error) = self.delete(id, false) {
-                tracing::warn!(group = %id, %error, "cannot delete a group that was left");
+            if has_left {
+                drop(self.unblocked(move |host| {
+                    host.delete(id, Deletion::PLAIN).inspect_err(|error| {
+                        tracing::warn!(group = %id, %error, "cannot delete a group that was left");
+                    })
+                }));
             }
         }));
     }
@@ -176,100 +183,4 @@ impl GroupHost {
             idle.insert(id, Idle::Stopped { reason: reason.to_owned(), status, lacks_vote });
         }
     }
-
-    /// Leaves a group and deletes its data on this node. To end a group, call it on one member
-    /// after the other: the last one has nothing to leave.
-    ///
-    /// The group must run here. If another node removes this one from the group, that has the same
-    /// effect. It cannot be created here again; [`Raft::add_member`] brings this node back.
-    ///
-    /// # Errors
-    ///
-    /// [`StartError::StillMember`] if the other members did not remove this node, for example
-    /// because most of them do not answer: the group keeps running then. Other [`StartError`]s if
-    /// the disk is full or has failed: the group has stopped, and the call can be repeated.
-    pub async fn remove(&self, id: GroupId) -> Result<(), StartError> {
-        let me = self.id();
-        let ask = move |host: &Self| host.with_storage(move |storage| has_left(storage, id, me))?;
-        if !self.unblocked(ask).await? {
-            let group = self.raft(id).ok_or(StartError::StillMember { group: id, error: None })?;
-            self.await_end_of_split(&group).await?;
-            match group.remove_member(me).await {
-                Ok(_) | Err(ChangeError::Refused(ChangeRefusal::UnknownMember { .. })) => {}
-                // The other members have left at the same time.
-                Err(ChangeError::Refused(ChangeRefusal::NoVoters))
-                    if group.membership().await.members().len() == 1 => {}
-                Err(error) => {
-                    return Err(StartError::StillMember { group: id, error: Some(error) });
-                }
-            }
-        }
-        self.force_remove(id).await
-    }
-
-    /// Deletes the data of a group on this node, whether the group needs it or not: for a group
-    /// that has lost most of its members, or that ends on all nodes at once.
-    ///
-    /// If other members keep running, they treat this like a lost disk: if the group starts here
-    /// again, this node has no vote until it has caught up.
-    ///
-    /// # Errors
-    ///
-    /// [`StartError`] if the disk failed or the node has stopped.
-    pub async fn force_remove(&self, id: GroupId) -> Result<(), StartError> {
-        self.stop_and_delete(id, false).await
-    }
-
-    pub(super) async fn stop_and_delete(
-        &self,
-        id: GroupId,
-        refills: bool,
-    ) -> Result<(), StartError> {
-        self.halt(id, "it is being deleted").await;
-        self.unblocked(move |host| host.delete(id, refills)).await
-    }
-
-    /// Deletes the data of a group that does not run. If a leader `refills` it, there is no event,
-    /// because a program would delete the data of the next replica at it.
-    fn delete(&self, id: GroupId, refills: bool) -> Result<(), StartError> {
-        // The lock is held until the end, so that a second call waits and the group is not created
-        // meanwhile.
-        let _changing = self.inner.changing.lock();
-        drop(self.reserve(id)?.inputs.close());
-        let deleted = self.delete_data(id);
-        if deleted.is_ok() && self.inner.idle.lock().remove(&id).is_some() {
-            self.inner.resources.disk.state().moved.lock().remove(&id);
-            if !refills {
-                self.inner.resources.events.record(id, &Event::Deleted);
-            }
-        }
-        self.registry().remove(id);
-        deleted
-    }
-
-    fn delete_data(&self, id: GroupId) -> Result<(), StartError> {
-        let removed = self.with_storage(move |storage| storage.remove_group(id))?;
-        removed.map_err(StartError::Storage)?;
-        let (answer, removed) = oneshot::channel();
-        self.inner.resources.snapshots.jobs.submit(snapshot_thread::Job::RemoveGroup(id, answer));
-        let removed = removed.blocking_recv().map_err(|_| StartError::Stopped)?;
-        removed.map_err(|error| StartError::Snapshot(error.to_string()))
-    }
-}
-
-/// Whether the other members of a group do not count on this node, as far as its own log tells.
-fn has_left(storage: &mut dyn Storage, id: GroupId, me: NodeId) -> Result<bool, StartError> {
-    let restored = storage.restore(id).map_err(StartError::Storage)?;
-    let newest = restored.memberships.last();
-    let covered = restored.snapshot.as_ref().map(|snapshot| &snapshot.membership);
-    let newest = newest.or(covered);
-    let Some(newest) = newest.or(restored.created.as_ref()) else { return Ok(true) };
-    // A replica that is catching up sees memberships from before it was added, which do not mean
-    // that it has left.
-    if restored.last < restored.floor() {
-        return Ok(false);
-    }
-    let is_alone = newest.members().keys().all(|node| *node == me);
-    let is_committed = newest.id().index <= restored.hard_state.commit;
-    Ok(is_alone || is_committed && !newest.members().contains_key(&me))
 }

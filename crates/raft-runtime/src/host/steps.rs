@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use crate::error::StartError;
 use crate::handle::change_codec::FOR_HOST;
 use crate::handle::membership::leader_requests;
+use crate::host::deletion::Deletion;
 use crate::host::group_host::{GroupHost, Inner};
 use crate::host::monitoring::{GroupInfo, GroupState};
 use crate::host::new_group::Pending;
@@ -141,13 +142,15 @@ impl GroupHost {
                 self.survive(id, last, above).await.map_err(|it| it.to_string())
             }
             Step::BeginFrom(old) => self.begin_from(old, id).await,
-            Step::Discard { kept, below, refills } => self.discard(id, kept, below, refills).await,
+            Step::Discard { kept, below, refills } => {
+                self.discard_unless(id, kept, below, refills).await
+            }
         }
     }
 
     /// The disk decides, because the survey may be outdated, and shows nothing of a replica that
     /// could not start.
-    async fn discard(
+    async fn discard_unless(
         &self,
         id: GroupId,
         kept: HistoryId,
@@ -178,6 +181,8 @@ impl GroupHost {
                 "{me} has entries that the group lacks: save them, and force_remove it"
             ));
         }
-        self.stop_and_delete(id, refills).await.map_err(|error| error.to_string())
+        self.stop_and_delete(id, Deletion { refills, keeps_copy: true })
+            .await
+            .map_err(|error| error.to_string())
     }
 }

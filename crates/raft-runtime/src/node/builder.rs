@@ -17,7 +17,7 @@ use crate::driver::registry::Registry;
 use crate::error::{End, Halted, StartError};
 use crate::handle::membership::leader_requests;
 use crate::handle::raft::Raft;
-use crate::node::open::{CompareTypes, Recover, open_storage, read_log, recover};
+use crate::node::open::{CompareTypes, NewApplier, open_storage, read_log, recover};
 use crate::node::resources::{Opened, Resources, close_group, new_queue, spawn_host};
 use crate::shared::admission::Admission;
 
@@ -52,7 +52,7 @@ pub struct Builder {
     pub(crate) settings: GroupSettings,
     pub(crate) storage: Option<Box<dyn Storage>>,
     pub(crate) compare_types: Option<CompareTypes>,
-    recover: Option<Recover>,
+    applier: Option<NewApplier>,
     transport: Option<Arc<dyn Transport>>,
     pub(crate) inbox: InboxLimits,
     snapshot_compression: SnapshotCompression,
@@ -91,7 +91,7 @@ impl Builder {
             settings,
             storage: None,
             compare_types: None,
-            recover: None,
+            applier: None,
             transport: None,
             inbox: InboxLimits::default(),
             snapshot_compression: SnapshotCompression::None,
@@ -107,7 +107,7 @@ impl Builder {
 
     /// Sets the state machine that committed commands are applied to. Required.
     pub fn state_machine(mut self, machine: impl StateMachine) -> Self {
-        self.recover = Some(Box::new(|snapshot| Applier::recovered(machine, snapshot)));
+        self.applier = Some(Box::new(|| Applier::new(machine)));
         self
     }
 
@@ -194,7 +194,7 @@ impl Builder {
     /// [`StartError`] names the part that is missing or invalid, and what to do about it.
     pub fn build(mut self) -> Result<Host, StartError> {
         let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
-        let state = self.recover.take().ok_or(StartError::Missing("state machine"))?;
+        let state = self.applier.take().ok_or(StartError::Missing("state machine"))?;
         let settings = self.settings.clone();
         let (opened, transport) = self.open(&mut *storage)?;
         let log = read_log(&mut *storage, GroupId::ZERO, self.compare_types)?;

@@ -4,19 +4,18 @@ use std::sync::Arc;
 
 use raft_core::{
     ClusterId, FatalError, GroupId, Identity, Incarnation, Membership, Peer, RaftConfig, RaftNode,
-    Restored, SnapshotMeta, SnapshotSource, StateMachine, Term,
+    Restored, SnapshotMeta, StateMachine, Term,
 };
-use raft_storage::{Applier, FoundError, Refounded, SnapshotCompression, SnapshotWork, Storage};
+use raft_storage::{
+    Applier, Copies, FoundError, Refounded, SnapshotCompression, SnapshotWork, Storage,
+};
 
 use crate::clock::Clock;
 use crate::error::StartError;
 use crate::node::resources::{Opened, Recovered};
 
-/// Restores the state machine from the newest snapshot, if there is one.
-pub(crate) type Recover = Box<
-    dyn FnOnce(Option<(&SnapshotMeta, &mut dyn SnapshotSource)>) -> Result<Applier, FatalError>
-        + Send,
->;
+/// Makes the applier of a state machine, which has not looked at a log yet.
+pub(crate) type NewApplier = Box<dyn FnOnce() -> Applier + Send>;
 
 /// Rejects stored data of other types; see [`Builder::replicate`](crate::Builder::replicate).
 pub(crate) type CompareTypes = fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>;
@@ -38,7 +37,11 @@ pub(crate) fn open_storage(
     let identity = identify(storage, config)?;
     let manager = storage.snapshots().map_err(|error| StartError::Snapshot(error.to_string()))?;
     let manager = Arc::new(manager.with_compression(compression));
-    Ok(Opened { identity, manager, clock: Clock::start() })
+    let copies = Arc::new(Copies::new(Arc::clone(&manager), Clock::since_1970));
+    if let Err(error) = copies.expire() {
+        tracing::warn!(%error, "cannot delete the old copies of discarded replicas");
+    }
+    Ok(Opened { identity, manager, copies, clock: Clock::start() })
 }
 
 /// Reads the log of a group. Damaged entries are fetched from other members later.
@@ -62,12 +65,11 @@ pub(crate) fn read_log(
 pub(crate) fn recover(
     opened: &Opened,
     StoredLog { group, restored, is_verified }: StoredLog,
-    state: Recover,
+    state: NewApplier,
     config: &RaftConfig,
 ) -> Result<Recovered, StartError> {
-    let applier = restore_state(state, opened, group, restored.snapshot.as_ref())?;
-    let mut applier = applier.with_verified_payloads(is_verified);
-    applier.compare_with(&restored).map_err(|halt| StartError::Snapshot(halt.to_string()))?;
+    let applier = restore_state(state, opened, group, &restored)?;
+    let applier = applier.with_verified_payloads(is_verified);
     let config = config.clone().with_seed(random_u64()?);
     let config = config.with_unix_seconds_at_zero(opened.clock.unix_seconds_at_zero());
     let now = opened.clock.now();
@@ -78,22 +80,23 @@ pub(crate) fn recover(
 
 /// Restores the state machine from the newest snapshot of the log, unless it is already newer.
 pub(crate) fn restore_state(
-    recover: Recover,
-    Opened { manager, clock, .. }: &Opened,
+    state: NewApplier,
+    Opened { manager, clock, copies, .. }: &Opened,
     group: GroupId,
-    newest: Option<&SnapshotMeta>,
+    log: &Restored,
 ) -> Result<Applier, StartError> {
-    let fault = |what: String| StartError::Snapshot(what);
-    let Some(meta) = newest else { return recover(None).map_err(|halt| fault(halt.to_string())) };
+    let fault = |halt: FatalError| StartError::Snapshot(halt.to_string());
+    let applier = state().with_copies(group, Arc::clone(copies));
+    let Some(meta) = &log.snapshot else { return applier.recover(log, None).map_err(fault) };
     let mut source = manager.open_source(group, meta.id).map_err(|error| {
-        fault(format!("snapshot up to {}, which the log requires: {error}", meta.last_included))
+        let last = meta.last_included;
+        StartError::Snapshot(format!("snapshot up to {last}, which the log requires: {error}"))
     })?;
     manager.retain(group, meta.id);
     let began = clock.now();
-    let applier = raft_storage::read_ahead(&mut *source, |source| recover(Some((meta, source))));
-    let applier = applier.map_err(|halt| fault(halt.to_string()))?;
+    let applier = raft_storage::read_ahead(&mut *source, |it| applier.recover(log, Some(it)));
     manager.note_work(SnapshotWork::Install, (group, meta.id), began..clock.now());
-    Ok(applier)
+    applier.map_err(fault)
 }
 
 /// Reads the identity of the storage; an empty storage gets a new incarnation.

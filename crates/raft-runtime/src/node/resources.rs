@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raft_core::{GroupId, Identity, Index, RaftConfig, RaftNode, Time};
 use raft_net::{Inbox, InboxLimits, Transport};
-use raft_storage::{Applier, SnapshotManager, Storage};
+use raft_storage::{Applier, Copies, SnapshotManager, Storage};
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
@@ -39,6 +39,7 @@ use crate::telemetry::stages::{StageTimes, Stages};
 pub(crate) struct Opened {
     pub(crate) identity: Identity,
     pub(crate) manager: Arc<SnapshotManager>,
+    pub(crate) copies: Arc<Copies>,
     pub(crate) clock: Clock,
 }
 
@@ -138,6 +139,7 @@ impl Resources {
             metrics: self.metrics(id, &shared),
             ended,
             timeouts,
+            copies: Arc::clone(&self.opened.copies),
         });
         let application = Application::new(
             applier,

@@ -8,10 +8,12 @@ mod fingerprint;
 mod loss;
 
 use bytes::Bytes;
+use raft_core::{EntryId, FatalError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Serialize};
 
 use self::fingerprint::fingerprint;
+use crate::error::WriteError;
 
 /// How the commands, answers and snapshots of a [`State`](crate::State) are stored. A group keeps
 /// its encoding for life.
@@ -38,6 +40,9 @@ const CHANGED: &str = "it reads back as another value, as Some(None), Some(()) a
 
 const SHIFTED: &str = "it reads back as another variant, as those after one with #[serde(skip)] \
     do: move that one to the end of its enum";
+
+/// Precedes the reason in the place of an answer that cannot be encoded.
+const NO_ANSWER: &[u8] = b"\xffthe answer cannot be encoded: ";
 
 /// The encoding of a program, and its version.
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +93,44 @@ impl Format {
             return Err(SHIFTED.to_owned());
         }
         Ok(bytes.into())
+    }
+
+    pub(super) fn write_command<C: Serialize + DeserializeOwned>(
+        self,
+        command: &C,
+    ) -> Result<Bytes, WriteError> {
+        self.write_checked::<C>(command).map_err(|reason| WriteError::UnreadableCommand { reason })
+    }
+
+    /// Fails for a command that this node would not apply as the others do.
+    pub(super) fn read_command<C: Serialize + DeserializeOwned>(
+        self,
+        id: EntryId,
+        bytes: &[u8],
+    ) -> Result<C, FatalError> {
+        self.for_commands().read(bytes).map_err(|reason| {
+            FatalError::new(format!(
+                "entry {id}: cannot decode its {} bytes as a command; another version of this \
+                 program may have written it: {reason}",
+                bytes.len()
+            ))
+        })
+    }
+
+    pub(super) fn write_answer<A: Serialize + DeserializeOwned>(self, answer: A) -> Bytes {
+        let bytes = self.write_checked::<A>(answer);
+        bytes.unwrap_or_else(|reason| [NO_ANSWER, reason.as_bytes()].concat().into())
+    }
+
+    pub(super) fn read_answer<A: Serialize + DeserializeOwned>(
+        self,
+        bytes: &[u8],
+    ) -> Result<A, WriteError> {
+        let answer = match bytes.strip_prefix(NO_ANSWER) {
+            Some(reason) => Err(String::from_utf8_lossy(reason).into_owned()),
+            None => self.read(bytes),
+        };
+        answer.map_err(|reason| WriteError::UnreadableAnswer { reason })
     }
 
     /// The format for commands, of which no version may drop a part: other nodes have applied it.

@@ -1,24 +1,22 @@
 //! `Replicated`: the typed handle of a node.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use raft_core::Term;
-use tokio::sync::Mutex;
 use tokio::time::timeout_at;
 
 use crate::error::{ReadError, StartError, WriteError};
 use crate::handle::raft::{Consistency, Raft};
-use crate::handle::session::Session;
 use crate::node::builder::Builder;
 use crate::typed::compatibility::compare_types;
+use crate::typed::proposer::Proposer;
 use crate::typed::state::{State, TypedStateMachine};
 
 /// A handle on a [`State`] that is replicated to every node of a group. Cheap to clone.
 ///
-/// Each proposal takes effect at most once: it is retried when the leader changes, in a [`Session`]
-/// that this handle manages.
+/// Each proposal takes effect at most once: it is retried when the leader changes, in a
+/// [`Session`](crate::Session) that this handle manages.
 ///
 /// ```
 /// use std::collections::BTreeMap;
@@ -53,8 +51,7 @@ use crate::typed::state::{State, TypedStateMachine};
 pub struct Replicated<S> {
     raft: Raft,
     state: TypedStateMachine<S>,
-    /// Opened by the first proposal, and shared by all clones.
-    session: Arc<Mutex<Option<Session>>>,
+    proposer: Proposer,
 }
 
 impl<S> fmt::Debug for Replicated<S> {
@@ -80,12 +77,9 @@ impl Builder {
     }
 }
 
-/// Maximum number of sessions in which a command is tried, if each ends before the command is sent.
-const SESSIONS_TRIED_MAX: usize = 3;
-
 impl<S: State> Replicated<S> {
     pub(crate) fn new(raft: Raft, state: TypedStateMachine<S>) -> Self {
-        Self { raft, state, session: Arc::default() }
+        Self { raft, state, proposer: Proposer::default() }
     }
 
     /// Proposes a command and waits for its answer. It takes effect at most once. If the future is
@@ -96,16 +90,7 @@ impl<S: State> Replicated<S> {
     /// [`WriteError`]; its [`outcome`](WriteError::outcome) tells whether the command was applied.
     pub async fn propose(&self, command: S::Command) -> Result<S::Answer, WriteError> {
         let command = TypedStateMachine::<S>::try_command(&command)?;
-        for _ in 0..SESSIONS_TRIED_MAX {
-            let session = self.session().await?;
-            let answer = session.propose(command.clone()).await;
-            if answer != Err(WriteError::NoSession) {
-                return TypedStateMachine::<S>::answer(&answer?);
-            }
-            // The session was idle and has been evicted.
-            self.session.lock().await.take_if(|last| last.client() == session.client());
-        }
-        Err(WriteError::NoSession)
+        TypedStateMachine::<S>::answer(&self.proposer.propose(&self.raft, command).await?)
     }
 
     /// Like [`propose`](Self::propose), but fails with [`WriteError::Overloaded`] at once if too
@@ -189,8 +174,7 @@ impl<S: State> Replicated<S> {
     /// A handle on the same state with another time limit for its requests.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        let raft = self.raft.with_timeout(timeout);
-        Self { raft, state: self.state.clone(), session: Arc::clone(&self.session) }
+        Self { raft: self.raft.with_timeout(timeout), ..self.clone() }
     }
 
     /// A handle whose proposals succeed only while this node is the leader in this term; see
@@ -204,15 +188,5 @@ impl<S: State> Replicated<S> {
     /// encoded with [`TypedStateMachine::command`].
     pub const fn raft(&self) -> &Raft {
         &self.raft
-    }
-
-    async fn session(&self) -> Result<Session, WriteError> {
-        // Another task may hold the lock while it opens the session, with a longer time limit.
-        let session = timeout_at(self.raft.deadline(), self.session.lock()).await;
-        let mut session = session.map_err(|_| WriteError::NoLeader)?;
-        if let Some(session) = &*session {
-            return Ok(session.through(&self.raft));
-        }
-        Ok(session.insert(self.raft.open_session().await?).clone())
     }
 }

@@ -59,7 +59,7 @@ use crate::typed::state_lock::StateLock;
 ///
 /// A snapshot is a clone of the state, taken between two commands and written in the background.
 /// Use types that are cheap to clone, such as `Arc`, in a large state. For a state larger than
-/// memory, implement [`StateMachine`] instead.
+/// memory, implement [`Database`](crate::database::Database) instead.
 pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// A command that changes the state.
     type Command: Serialize + DeserializeOwned + Send;
@@ -110,9 +110,6 @@ pub struct TypedStateMachine<S> {
 /// The term and index of the entry that began a split, and the first state of the new group.
 type Part<S> = (u64, u64, S);
 
-/// Precedes the reason in the place of an answer that cannot be encoded.
-const NO_ANSWER: &[u8] = b"\xffthe answer cannot be encoded: ";
-
 impl<S: State> TypedStateMachine<S> {
     const FORMAT: Format = Format::new(S::ENCODING, S::VERSION);
 
@@ -145,17 +142,12 @@ impl<S: State> TypedStateMachine<S> {
     ///
     /// [`WriteError::UnreadableCommand`] for a command that would stop every node.
     pub fn try_command(command: &S::Command) -> Result<Bytes, WriteError> {
-        let bytes = Self::FORMAT.write_checked::<S::Command>(command);
-        bytes.map_err(|reason| WriteError::UnreadableCommand { reason })
+        Self::FORMAT.write_command(command)
     }
 
     /// Decodes the answer to a command.
     pub(crate) fn answer(bytes: &[u8]) -> Result<S::Answer, WriteError> {
-        let answer = match bytes.strip_prefix(NO_ANSWER) {
-            Some(reason) => Err(String::from_utf8_lossy(reason).into_owned()),
-            None => Self::FORMAT.read(bytes),
-        };
-        answer.map_err(|reason| WriteError::UnreadableAnswer { reason })
+        Self::FORMAT.read_answer(bytes)
     }
 
     /// Refuses a state at the start whose first snapshot would fail. A compact state that cannot be
@@ -191,16 +183,8 @@ impl<S: State> TypedStateMachine<S> {
 
 impl<S: State> StateMachine for TypedStateMachine<S> {
     fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
-        let command = Self::FORMAT.for_commands().read(command).map_err(|reason| {
-            let bytes = command.len();
-            FatalError::new(format!(
-                "entry {id}: cannot decode its {bytes} bytes as a command; another version of this \
-                 program may have written it: {reason}"
-            ))
-        })?;
-        let answer = self.state.change(|state| state.apply(command));
-        let answer = Self::FORMAT.write_checked::<S::Answer>(answer);
-        Ok(answer.unwrap_or_else(|reason| [NO_ANSWER, reason.as_bytes()].concat().into()))
+        let command = Self::FORMAT.read_command(id, command)?;
+        Ok(Self::FORMAT.write_answer(self.state.change(|state| state.apply(command))))
     }
 
     fn query(&self, _query: &[u8]) -> Bytes {

@@ -2,13 +2,161 @@
 //!
 //! A node applies only what its log has durably. So a log that lacks this entry was lost, set back
 //! or replaced, and the state may be of another history. Such a state answers nothing until a
-//! leader has brought the entry, and stops the node if the group turns out to lack it.
+//! leader has brought the entry, and stops the node if the group turns out to lack it. A state with
+//! records names its history, so a snapshot of another one replaces it.
 
-use raft_core::{EntryId, FatalError, History, Index, Restored};
+use std::sync::Arc;
 
-use super::Applier;
+use raft_core::{
+    EntryId, FatalError, GroupId, History, Index, Membership, Restored, SnapshotMeta,
+    SnapshotSource,
+};
+
+use super::records::{Lineage, Records};
+use super::{Applier, framed_alone};
+use crate::Copies;
+
+/// The membership that is in force at an index of a log, from its snapshot on.
+pub(crate) fn newest_membership(log: &Restored, at: Index) -> Option<&Membership> {
+    let covered = log.snapshot.iter().map(|it| &it.membership);
+    covered.chain(&log.memberships).filter(|it| it.id().index <= at).max_by_key(|it| it.id().index)
+}
 
 impl Applier {
+    /// Lets the applier replace a database of another history, after it has made a copy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_copies(self, group: GroupId, copies: Arc<Copies>) -> Self {
+        Self { copies: Some((group, copies)), ..self }
+    }
+
+    /// Brings the state machine to the snapshot of a log, unless it holds a later entry of that
+    /// log. `source` has the data of that snapshot.
+    ///
+    /// # Errors
+    ///
+    /// As [`recovered`](Self::recovered) and [`compare_with`](Self::compare_with).
+    pub fn recover(
+        mut self,
+        log: &Restored,
+        source: Option<&mut dyn SnapshotSource>,
+    ) -> Result<Self, FatalError> {
+        self.read_records()?;
+        self.is_unconfirmed &= !self.is_in(log);
+        if let Some((meta, source)) = log.snapshot.as_ref().zip(source) {
+            let begins = meta.membership.history().map(History::since) == Some(log.last);
+            if begins && self.is_unconfirmed {
+                self.set_aside("the log begins with a backup")?;
+            }
+            self.load_snapshot(meta, source)?;
+        }
+        self.compare_with(log).map(|()| self)
+    }
+
+    /// Deletes the data of a durable state machine. With copies, it first keeps data that the log
+    /// cannot bring back.
+    #[doc(hidden)]
+    pub fn delete(mut self, log: &Restored) -> Result<(), FatalError> {
+        // A database that cannot be read has to go, too.
+        if self.read_records().is_ok() && self.copies.is_some() && self.is_unconfirmed {
+            let covers = |it: &SnapshotMeta| {
+                it.last_included.index > self.held.index && !self.contradicts(it)
+            };
+            if !self.is_in(log) && !log.snapshot.as_ref().is_some_and(covers) {
+                self.set_aside("it is deleted")?;
+            }
+        }
+        let Some(machine) = self.machine.durable() else { return Ok(()) };
+        // The mark matters only after a crash, and a full disk may refuse it.
+        drop(Records::default().void(machine));
+        machine.delete()
+    }
+
+    /// Reads the position of a durable state machine, which is in doubt until a log shows it.
+    pub(super) fn read_records(&mut self) -> Result<(), FatalError> {
+        if let Some(machine) = self.machine.durable() {
+            let records = Records::read(machine)?;
+            (self.held, self.is_unconfirmed) = (records.last, records.last != EntryId::ZERO);
+            self.records = Some(Box::new(records));
+        }
+        Ok(())
+    }
+
+    /// Whether a log has the last entry of the state machine, as that of its snapshot or a later.
+    fn is_in(&self, log: &Restored) -> bool {
+        let (held, covered) = (self.held, log.covered());
+        let run = log.terms.iter().rfind(|(first, _)| *first <= held.index);
+        let is_later = (covered.index.next()..=log.last.index).contains(&held.index);
+        let lineage = newest_membership(log, held.index).map(Lineage::of).unwrap_or_default();
+        (held == covered || is_later && run.is_some_and(|it| it.1 == held.term))
+            && self.records.as_ref().is_none_or(|it| it.lineage == lineage)
+    }
+
+    /// Whether the records and a snapshot cannot be of one log.
+    fn contradicts(&self, meta: &SnapshotMeta) -> bool {
+        let Some(ours) = self.records.as_ref().map(|it| it.lineage) else { return false };
+        let (held, covered) = (self.held, meta.last_included);
+        let is_other = |theirs: &History| match ours.history {
+            None => theirs.since().index <= held.index,
+            Some(id) => {
+                let differs = |(term, nonce)| term == held.term && nonce != ours.nonce;
+                id != theirs.id() || theirs.leaders().any(differs)
+            }
+        };
+        held.index <= covered.index && held.term > covered.term
+            || held.index >= covered.index && held.term < covered.term
+            || meta.membership.history().is_some_and(is_other)
+    }
+
+    /// Lets a snapshot replace a database that is not of its log, whatever the indexes are.
+    pub(super) fn replace_if_foreign(&mut self, meta: &SnapshotMeta) -> Result<(), FatalError> {
+        if self.unconfirmed().is_some() && self.contradicts(meta) {
+            self.set_aside("the log has another history")?;
+        }
+        Ok(())
+    }
+
+    /// Copies a database, which may be the only place of its data, and forgets its position.
+    fn set_aside(&mut self, cause: &str) -> Result<(), FatalError> {
+        let (group, copies) = self.copies.as_ref().ok_or_else(|| self.foreign(cause))?;
+        let history = self.records.as_ref().and_then(|it| it.lineage.history);
+        let state = Box::new(framed_alone(self.machine.snapshot()?));
+        let kept = copies.keep_state((*group, history, self.held), state);
+        let failed = |why: &str| self.foreign(&format!("{cause}, and it cannot be copied: {why}"));
+        if !kept.map_err(|error| failed(&error.to_string()))? {
+            return Err(failed("its export fails"));
+        }
+        (self.held, self.is_unconfirmed) = (EntryId::ZERO, false);
+        Ok(())
+    }
+
+    /// Compares the state with the snapshot of a leader.
+    pub(super) fn compare_snapshot(&self, meta: &SnapshotMeta) -> Result<(), FatalError> {
+        if self.records.is_none() {
+            return self.compare_entry(meta.last_included, false);
+        }
+        // The readers of a running node wait for the index of the database, which may never come.
+        let is_ahead = self.unconfirmed().is_some_and(|it| it.index > meta.last_included.index);
+        if is_ahead && self.contradicts(meta) {
+            return Err(self.foreign("the group has another history"));
+        }
+        Ok(())
+    }
+
+    /// Notes that an entry was executed.
+    pub(super) fn reach(&mut self, id: EntryId) -> Result<(), FatalError> {
+        if id == self.held
+            && let Some(records) = &mut self.records
+        {
+            if records.lineage != self.lineage {
+                return Err(self.foreign("the group has another history"));
+            }
+            records.end_replay(&mut self.sessions);
+        }
+        self.reached = id;
+        Ok(())
+    }
+
     /// Compares the [`applied`](raft_core::StateMachine::applied) entry of a recovered state
     /// machine with its log. If the log lacks it, it is [`unconfirmed`](Self::unconfirmed).
     ///
@@ -16,10 +164,8 @@ impl Applier {
     ///
     /// [`FatalError`] if no leader can bring that entry, because the log begins another history.
     pub fn compare_with(&mut self, log: &Restored) -> Result<(), FatalError> {
-        let (held, covered) = (self.held, log.covered());
-        let run = log.terms.iter().rfind(|(first, _)| *first <= held.index);
-        let is_in_log = held.index <= log.last.index && run.is_some_and(|it| it.1 == held.term);
-        self.is_unconfirmed = held.index >= covered.index && held != covered && !is_in_log;
+        let covered = log.covered();
+        self.is_unconfirmed = self.held.index >= covered.index && !self.is_in(log);
         let history = log.snapshot.as_ref().and_then(|snapshot| snapshot.membership.history());
         if self.is_unconfirmed && history.map(History::since) == Some(log.last) {
             return Err(self.foreign("the log begins with a backup"));

@@ -15,11 +15,12 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, decode_membership, encode_membership, put_varint};
 use raft_core::{
     EntryId, FatalError, GroupId, HistoryId, Index, Membership, Payload, Peer, Persist, Restored,
-    SessionTable, SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Term,
+    SessionTable, SnapshotError, SnapshotMeta, SnapshotSource, StateMachine,
 };
 
 use super::framed;
 use crate::bootstrap::first_write;
+use crate::fields::{put_bytes, put_id, take_id};
 use crate::{FIRST, SnapshotManager};
 
 pub(super) const NOT_SPLITTABLE: &str = "the state machine cannot split: implement `Splittable`";
@@ -321,20 +322,6 @@ impl Splits {
         let sessions = SessionTable::decode(reader.into_rest())?;
         Ok(Self { last, pending: Some(Box::new(Pending { id, split, sessions })) })
     }
-}
-
-fn put_id(out: &mut BytesMut, id: EntryId) {
-    put_varint(out, id.term.get());
-    put_varint(out, id.index.get());
-}
-
-fn take_id(reader: &mut Reader) -> Result<EntryId, CodecError> {
-    Ok(EntryId::new(Term::new(reader.varint("term")?), Index::new(reader.varint("index")?)))
-}
-
-fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
-    put_varint(out, bytes.len() as u64);
-    out.put_slice(bytes);
 }
 
 #[cfg(test)]

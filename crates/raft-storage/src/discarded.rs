@@ -1,0 +1,264 @@
+//! Copies of the replicas and databases that a node has discarded.
+//!
+//! A copy is stored like a snapshot, in `snapshots/discarded`, with its time in the place of the
+//! group. Its items are a header, the pieces of the last snapshot, an empty item, and the entries.
+//! No code of the application runs for the copy of a log, so it works if that code fails, too.
+
+use std::fmt;
+use std::iter::{empty, from_fn, once};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use raft_core::codec::{
+    CodecError, Reader, decode_entry, decode_membership, encode_entry, encode_membership,
+    put_varint,
+};
+use raft_core::{
+    Entry, EntryId, FatalError, GroupId, History, HistoryId, Index, Membership, Restored,
+    SnapshotCursor, SnapshotError, SnapshotId, SnapshotItems, SnapshotMeta, SnapshotSource,
+    StateMachine,
+};
+
+use crate::applier::newest_membership;
+use crate::fields::{put_history, put_id, take_history, take_id};
+use crate::{Applier, SnapshotManager};
+
+/// A copy is kept for at least this time.
+const KEPT: Duration = Duration::from_hours(24);
+
+/// The data of a replica that an operation has discarded, or of a database that was replaced.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Discarded {
+    /// Its group.
+    pub group: GroupId,
+    /// Its history, unless it is as old as version 0.1.
+    pub history: Option<HistoryId>,
+    /// Its last entry. Of the copies that the nodes have of one history, take the highest.
+    pub last: EntryId,
+    /// When it was discarded, in seconds since 1970.
+    pub unix_seconds: u64,
+    /// The snapshot with which it begins.
+    first: Option<SnapshotMeta>,
+    place: (Arc<SnapshotManager>, GroupId, SnapshotId),
+}
+
+/// The copies of a node.
+pub struct Copies {
+    snapshots: Arc<SnapshotManager>,
+    /// Opened on demand, so that most nodes never have the directory.
+    own: Mutex<Option<Arc<SnapshotManager>>>,
+    /// The time since 1970.
+    clock: Box<dyn Fn() -> Duration + Send + Sync>,
+    newest: AtomicU64,
+}
+
+type Item = Result<Bytes, SnapshotError>;
+
+impl Copies {
+    /// The copies beside these snapshots.
+    pub fn new(
+        snapshots: Arc<SnapshotManager>,
+        clock: impl Fn() -> Duration + Send + Sync + 'static,
+    ) -> Self {
+        Self { snapshots, own: Mutex::default(), clock: Box::new(clock), newest: 0.into() }
+    }
+
+    fn manager(&self, creates: bool) -> Result<Option<Arc<SnapshotManager>>, SnapshotError> {
+        let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        if own.is_none() {
+            *own = self.snapshots.below("discarded", creates)?.map(Arc::new);
+        }
+        Ok(own.clone())
+    }
+
+    /// Copies a log up to its first damaged entry. Returns `false` if the log cannot be read, which
+    /// may be the reason why it is discarded.
+    pub fn keep_log(
+        &self,
+        group: GroupId,
+        log: &Restored,
+        mut entries: impl FnMut(Range<Index>) -> Option<Vec<Entry>> + Send,
+    ) -> Result<bool, SnapshotError> {
+        let first = log.snapshot.as_ref();
+        let Ok(state) = first.map(|it| self.snapshots.open_source(group, it.id)).transpose() else {
+            return Ok(false);
+        };
+        let mut next = log.covered().index.next();
+        let hole = log.holes.iter().map(|it| it.id.index).find(|index| *index >= next);
+        let end = hole.unwrap_or_else(|| log.last.index.next());
+        let run = log.terms.iter().rfind(|(first, _)| *first < end);
+        let last = run.map_or_else(|| log.covered(), |(_, term)| EntryId::new(*term, end.prev()));
+        let pages = from_fn(move || {
+            let page = (next < end).then(|| entries(next..end).unwrap_or_default())?;
+            next = page.last().map_or(end, |it| it.id.index.next());
+            let items = page.iter().map(|it| Ok(encode_entry(it)));
+            Some(
+                items
+                    .chain(page.is_empty().then_some(Err(SnapshotError::Gone)))
+                    .collect::<Vec<_>>(),
+            )
+        });
+        let history = newest_membership(log, log.last.index).and_then(Membership::history);
+        let header = header(group, history.map(History::id), last, first);
+        self.keep(header, state.unwrap_or_else(|| Box::new(None::<Bytes>)), pages.flatten())
+    }
+
+    /// Copies a state that no log has. `state` is the data of a snapshot.
+    pub(crate) fn keep_state(
+        &self,
+        (group, history, last): (GroupId, Option<HistoryId>, EntryId),
+        state: Box<dyn SnapshotSource>,
+    ) -> Result<bool, SnapshotError> {
+        let first = meta(last, Membership::default());
+        self.keep(header(group, history, last, Some(&first)), state, empty())
+    }
+
+    fn keep(
+        &self,
+        header: Bytes,
+        mut state: Box<dyn SnapshotSource>,
+        entries: impl Iterator<Item = Item> + Send,
+    ) -> Result<bool, SnapshotError> {
+        let manager = self.manager(true)?.ok_or(SnapshotError::Gone)?;
+        let micros = u64::try_from((self.clock)().as_micros()).unwrap_or(u64::MAX);
+        self.newest.fetch_max(micros, Ordering::Relaxed);
+        let key = GroupId::new(self.newest.fetch_add(1, Ordering::Relaxed));
+        let pieces = from_fn(move || state.next_chunk().transpose());
+        let pieces = pieces.filter(|piece| !piece.as_ref().is_ok_and(Bytes::is_empty));
+        let is_unreadable = AtomicBool::new(false);
+        let items = once(Ok(header)).chain(pieces).chain([Ok(Bytes::new())]).chain(entries);
+        let items = items.inspect(|item| is_unreadable.store(item.is_err(), Ordering::Relaxed));
+        let none = Membership::default();
+        let built = manager.build_of(key, crate::FIRST, &none, &mut SnapshotItems::new(items));
+        if is_unreadable.into_inner() { Ok(false) } else { built.map(|_| true) }
+    }
+
+    /// All copies that can be read, the oldest first.
+    pub fn list(&self) -> Result<Vec<Discarded>, SnapshotError> {
+        let Some(manager) = self.manager(false)? else { return Ok(Vec::new()) };
+        let read = |key: GroupId| {
+            let id = manager.list_of(key).pop()?.id;
+            let mut source = manager.open_source(key, id).ok()?;
+            let header = SnapshotCursor::new(&mut *source).read_item().ok()??;
+            Discarded::decode(header, (Arc::clone(&manager), key, id)).ok()
+        };
+        Ok(manager.groups().into_iter().filter_map(read).collect())
+    }
+
+    /// Deletes the copies that were kept long enough.
+    pub fn expire(&self) -> Result<(), SnapshotError> {
+        let Some(manager) = self.manager(false)? else { return Ok(()) };
+        let is_old = |key: &GroupId| Duration::from_micros(key.get()) + KEPT < (self.clock)();
+        manager.groups().into_iter().filter(is_old).try_for_each(|key| manager.remove_group(key))
+    }
+}
+
+fn meta(last_included: EntryId, membership: Membership) -> SnapshotMeta {
+    SnapshotMeta { id: SnapshotId::default(), last_included, membership, data_bytes: 0 }
+}
+
+fn header(
+    group: GroupId,
+    history: Option<HistoryId>,
+    last: EntryId,
+    first: Option<&SnapshotMeta>,
+) -> Bytes {
+    let mut out = BytesMut::new();
+    put_varint(&mut out, group.get());
+    put_history(&mut out, history);
+    put_id(&mut out, last);
+    if let Some(first) = first {
+        put_id(&mut out, first.last_included);
+        out.extend(encode_membership(&first.membership));
+    }
+    out.freeze()
+}
+
+impl Discarded {
+    fn decode(
+        header: Bytes,
+        place: (Arc<SnapshotManager>, GroupId, SnapshotId),
+    ) -> Result<Self, CodecError> {
+        let mut reader = Reader::new(header);
+        let group = GroupId::new(reader.varint("group")?);
+        let (history, last) = (take_history(&mut reader)?, take_id(&mut reader)?);
+        let covered = (reader.remaining() > 0).then(|| take_id(&mut reader)).transpose()?;
+        let first = covered.map(|id| decode_membership(reader.into_rest()).map(|it| meta(id, it)));
+        let unix_seconds = Duration::from_micros(place.1.get()).as_secs();
+        Ok(Self { group, history, last, unix_seconds, first: first.transpose()?, place })
+    }
+
+    /// Loads the data into a state machine that has its initial state, and returns that as a backup
+    /// for `restore_group` or `bootstrap`. It blocks.
+    ///
+    /// # Errors
+    ///
+    /// [`FatalError`] of the state machine, or if the copy cannot be read.
+    pub fn load(&self, empty: impl StateMachine) -> Result<Box<dyn StateMachine>, FatalError> {
+        let mut applier = Applier::recovered(empty, None)?;
+        if applier.applied() != EntryId::ZERO {
+            return Err(FatalError::new("the state machine has data: give an empty one"));
+        }
+        let (manager, key, id) = &self.place;
+        let mut source = manager.open_source(*key, *id)?;
+        let mut items = SnapshotCursor::new(&mut *source);
+        items.read_item()?;
+        let mut state = Pieces(Some(&mut items));
+        if let Some(first) = &self.first {
+            applier.load_snapshot(first, &mut state)?;
+        }
+        while state.next_chunk()?.is_some() {}
+        let mut batch = Vec::new();
+        while let Some(item) = items.read_item()? {
+            batch.push(decode_entry(item)?);
+            if batch.len() == 256 {
+                applier.replay(&std::mem::take(&mut batch))?;
+            }
+        }
+        applier.replay(&batch)?;
+        Ok(applier.into_machine())
+    }
+
+    /// Deletes the copy now. It blocks.
+    ///
+    /// # Errors
+    ///
+    /// [`SnapshotError::Io`], with the file.
+    pub fn delete(&self) -> Result<(), SnapshotError> {
+        self.place.0.remove_group(self.place.1)
+    }
+}
+
+impl fmt::Debug for Discarded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { group, history, last, unix_seconds, .. } = self;
+        f.debug_tuple("Discarded")
+            .field(group)
+            .field(history)
+            .field(last)
+            .field(unix_seconds)
+            .finish()
+    }
+}
+
+impl fmt::Debug for Copies {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Copies")
+    }
+}
+
+/// The items up to the first empty one.
+struct Pieces<'a, 'b>(Option<&'a mut SnapshotCursor<'b>>);
+
+impl SnapshotSource for Pieces<'_, '_> {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        let Some(items) = &mut self.0 else { return Ok(None) };
+        let piece = items.read_item()?.filter(|piece| !piece.is_empty());
+        self.0.take_if(|_| piece.is_none());
+        Ok(piece)
+    }
+}
