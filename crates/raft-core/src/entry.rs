@@ -125,6 +125,22 @@ impl Payload {
         Self::in_session(tag, bytes)
     }
 
+    /// A request for a new session with a random id, which no other group or history has. It is
+    /// written like a step of a split, so that version 0.2 stops at it instead of diverging.
+    pub fn open_named_session(client: Index, limits: &SessionLimits) -> Self {
+        let mut bytes = BytesMut::from(&[NAMED_SESSION][..]);
+        bytes.extend_from_slice(&client.get().to_le_bytes());
+        limits.encode(&mut bytes);
+        Self::split(bytes)
+    }
+
+    /// The client and the encoded limits of [`open_named_session`](Self::open_named_session).
+    pub fn named_session(&self) -> Option<(Index, &[u8])> {
+        let bytes = self.bytes.strip_prefix(&[NAMED_SESSION]).filter(|_| self.is_split)?;
+        let (client, limits) = bytes.split_first_chunk()?;
+        Some((Index::new(u64::from_le_bytes(*client)), limits))
+    }
+
     /// Ends a session: its answers are dropped.
     pub fn close_session(client: Index) -> Self {
         Self::in_session(SessionTag { client, serial: 0, answered: 0 }, Bytes::new())
@@ -229,6 +245,7 @@ impl fmt::Debug for Payload {
         match self.kind {
             PayloadKind::NoOp => f.write_str("no-op"),
             PayloadKind::Membership => f.write_str("membership"),
+            PayloadKind::Command if self.named_session().is_some() => f.write_str("session"),
             PayloadKind::Command if self.is_split => f.write_str("split"),
             PayloadKind::Command => match core::str::from_utf8(&self.bytes) {
                 Ok(text) if text.len() <= 32 => write!(f, "{text:?}"),
@@ -237,6 +254,9 @@ impl fmt::Debug for Payload {
         }
     }
 }
+
+/// The steps of a split begin with 0 and 1.
+const NAMED_SESSION: u8 = 2;
 
 /// Memory and framing around a payload, counted with every entry.
 pub(crate) const ENTRY_OVERHEAD: u64 = 64;

@@ -24,8 +24,8 @@ use crate::{Index, Outcome};
 /// constructor for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionTag {
-    /// The client: the index of the entry that opened its session, plus a random number in a group
-    /// that was split from another.
+    /// The client: a random number, or the index of the entry that opened its session. In a group
+    /// that was split from another, a random number is added to that index.
     pub client: Index,
     /// The client's own number for this command, from one on. A retry has the same number.
     pub serial: u64,

@@ -2,6 +2,7 @@
 //! its entries and handle its snapshots. The registry passes each message to its group.
 
 pub(crate) mod apply;
+pub(crate) mod comparisons;
 pub(crate) mod disk_thread;
 pub(crate) mod executor;
 pub(crate) mod group_loop;

@@ -23,9 +23,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use raft_core::codec::{decode_membership, put_varint};
 use raft_core::{
-    Applied, Apply, Awaited, Capture, Checksum, Entry, EntryId, Execution, FatalError, GroupId,
-    Index, Payload, PayloadKind, Restore, SessionError, SessionTable, SessionTag, SnapshotCursor,
-    SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Ticket,
+    Applied, Apply, Awaited, Capture, Checksum, Entry, EntryId, Execution, FatalError, Fingerprint,
+    GroupId, Index, Payload, PayloadKind, Restore, SessionError, SessionTable, SessionTag,
+    SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Ticket,
 };
 
 pub(crate) use self::position::newest_membership;
@@ -57,6 +57,8 @@ pub struct Applier {
     /// The groups that splits have begun since the host last took them.
     new_groups: Vec<NewGroup>,
     waiting: BTreeMap<Index, Vec<(Ticket, Query)>>,
+    /// The entry after which the host wants a fingerprint, and the one that was taken there.
+    check: (Index, Option<Fingerprint>),
     is_verified: bool,
     pulse: Arc<Pulse>,
 }
@@ -111,6 +113,7 @@ impl Applier {
             splits: Splits::default(),
             new_groups: Vec::new(),
             waiting: BTreeMap::new(),
+            check: (Index::ZERO, None),
             is_verified: false,
             pulse: Arc::default(),
         }
@@ -301,6 +304,17 @@ impl Applier {
         Some(digest.rotate_left(1) ^ u64::from(sessions.get()))
     }
 
+    /// Freezes the state for a [`fingerprint`](StateMachine::fingerprint), unless it is ahead.
+    pub fn fingerprint(&self) -> Option<Fingerprint> {
+        (self.held.index <= self.reached.index).then(|| self.machine.fingerprint())?
+    }
+
+    /// Asks for a fingerprint after an entry. Returns the one that the last call has asked for.
+    #[doc(hidden)]
+    pub fn fingerprint_at(&mut self, index: Index) -> Option<Fingerprint> {
+        std::mem::replace(&mut self.check, (index, None)).1
+    }
+
     /// Whether the state machine applies each of these entries quickly
     /// ([`StateMachine::is_quick`]).
     pub fn is_quick(&self, apply: &Apply) -> bool {
@@ -337,6 +351,10 @@ impl Applier {
                     return Err(FatalError::new("its node has stopped"));
                 }
                 self.reach(entry.id)?;
+                if self.check.0 == self.reached.index {
+                    self.end_batch(self.reached)?;
+                    self.check.1 = self.fingerprint();
+                }
             }
             answers.extend(ticket.map(|(_, ticket)| Answer { ticket: *ticket, id, bytes }));
         }
@@ -392,6 +410,10 @@ impl Applier {
             }
         }
         if payload.kind() != PayloadKind::Command {
+            return Ok(Execution { id: *id, answer: Ok(Bytes::new()) });
+        }
+        if let Some((client, limits)) = payload.named_session() {
+            self.sessions.open_named(*id, client, limits);
             return Ok(Execution { id: *id, answer: Ok(Bytes::new()) });
         }
         if payload.is_split() {

@@ -18,9 +18,9 @@ mod recovery;
 mod relocate;
 mod scrub;
 mod segment;
+mod small_files;
 mod snapshot_record;
 mod superblock;
-mod types;
 mod wal;
 mod writes;
 
@@ -490,13 +490,23 @@ impl Storage for FileStorage {
     }
 
     fn types(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        types::read(self.disk.as_ref(), &self.root)
+        small_files::read(self.disk.as_ref(), &self.root, "TYPES")
             .map_err(|error| StorageError::io("read TYPES in", &self.root, error))
     }
 
     fn set_types(&mut self, types: &[u8]) -> Result<(), StorageError> {
-        types::write(self.disk.as_ref(), &self.root, types)
+        small_files::write(self.disk.as_ref(), &self.root, "TYPES", types)
             .map_err(|error| StorageError::io("write TYPES in", &self.root, error))
+    }
+
+    fn catalog(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        small_files::read(self.disk.as_ref(), &self.root, "CATALOG")
+            .map_err(|error| StorageError::io("read CATALOG in", &self.root, error))
+    }
+
+    fn set_catalog(&mut self, catalog: &[u8]) -> Result<(), StorageError> {
+        small_files::write(self.disk.as_ref(), &self.root, "CATALOG", catalog)
+            .map_err(|error| StorageError::io("write CATALOG in", &self.root, error))
     }
 }
 

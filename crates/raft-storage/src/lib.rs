@@ -78,6 +78,8 @@ mod force_new_cluster;
 mod identify;
 mod log_state;
 mod memory;
+#[doc(hidden)]
+pub mod operations;
 mod seal;
 mod snapshot;
 mod storage;

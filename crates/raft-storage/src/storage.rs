@@ -177,6 +177,25 @@ pub trait Storage: Send {
     fn set_types(&mut self, _types: &[u8]) -> Result<(), StorageError> {
         Ok(())
     }
+
+    /// What the node has learned of its cluster, such as the groups that have ended; `None` if
+    /// there is nothing. With the default, a node learns it from the others after each start.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Io`] if it cannot be read.
+    fn catalog(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        Ok(None)
+    }
+
+    /// Replaces what [`catalog`](Self::catalog) gives, durably.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Io`] if it cannot be written; the old one then stays.
+    fn set_catalog(&mut self, _catalog: &[u8]) -> Result<(), StorageError> {
+        Ok(())
+    }
 }
 
 impl<S: Storage + ?Sized> Storage for Box<S> {
@@ -259,6 +278,14 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 
     fn set_types(&mut self, types: &[u8]) -> Result<(), StorageError> {
         (**self).set_types(types)
+    }
+
+    fn catalog(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        (**self).catalog()
+    }
+
+    fn set_catalog(&mut self, catalog: &[u8]) -> Result<(), StorageError> {
+        (**self).set_catalog(catalog)
     }
 }
 

@@ -79,6 +79,13 @@ pub enum Trouble {
     /// A call of the state machine has not returned, so this replica applies nothing. Only a host
     /// can find that out.
     StateMachineHangs,
+    /// A peer has another state at the same entry, or other types. Only a host can find that out.
+    OtherState {
+        /// The peer.
+        peer: NodeId,
+        /// What differs, and the remedy.
+        reason: String,
+    },
 }
 
 /// Which log a replica has, and how much of it.
@@ -140,6 +147,7 @@ impl Trouble {
         "other_cluster",
         "unreadable_snapshot",
         "state_machine_hangs",
+        "other_state",
     ];
 
     /// The replica that the trouble names, which is this one for `None`.
@@ -147,6 +155,7 @@ impl Trouble {
         match self {
             Self::TwoHistories { peer: node, .. }
             | Self::OtherCluster { peer: node }
+            | Self::OtherState { peer: node, .. }
             | Self::SetBack { node }
             | Self::LostWrites { holder: node, .. } => Some(*node),
             Self::WaitingForFounders { .. }
@@ -173,6 +182,7 @@ impl Trouble {
             Self::OtherCluster { .. } => 8,
             Self::UnreadableSnapshot { .. } => 9,
             Self::StateMachineHangs => 10,
+            Self::OtherState { .. } => 11,
         }]
     }
 }
@@ -238,6 +248,7 @@ impl fmt::Display for Trouble {
                  node applies nothing meanwhile: send requests to another node, and restart this \
                  one if the call does not end",
             ),
+            Self::OtherState { peer, reason } => write!(f, "this node and {peer} differ: {reason}"),
             Self::Removed => f.write_str("this node was removed from its group"),
         }
     }

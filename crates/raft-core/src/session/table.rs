@@ -134,6 +134,14 @@ impl SessionTable {
         Self { inherited: self.inherited + index.get(), client_offset: random, ..self.clone() }
     }
 
+    /// Opens the session with an id that its node has chosen, unless it is open. `limits` are the
+    /// bytes of [`Payload::open_session`](crate::Payload::open_session).
+    pub fn open_named(&mut self, id: EntryId, client: Index, limits: &[u8]) {
+        if client != Index::ZERO && !self.sessions.contains_key(&client) {
+            self.open(client, id.index.plus(self.inherited), limits);
+        }
+    }
+
     /// The answer that a repeated command would get, if it is kept.
     pub fn answer(&self, tag: SessionTag) -> Option<&Bytes> {
         self.sessions.get(&tag.client)?.executed.get(&tag.serial)?.answer.as_ref()

@@ -19,6 +19,7 @@ use raft_core::{
 use raft_storage::{Answer, Applier, Pulse, Query, SnapshotManager, SnapshotWork};
 
 use crate::clock::Clock;
+use crate::driver::comparisons::Comparisons;
 use crate::driver::pool::Pool;
 use crate::driver::registry::Registry;
 use crate::driver::snapshot_thread::{self, Build, GroupQueue, Jobs, SnapshotAccess};
@@ -66,6 +67,7 @@ pub(crate) struct ApplySettings {
     pub(crate) backlog_bytes_max: u64,
     /// Gets the groups that are split off.
     pub(crate) registry: Arc<Registry>,
+    pub(crate) comparisons: Comparisons,
 }
 
 /// The jobs of a group that run on a thread of the pool, and the worker that does them.
@@ -92,7 +94,7 @@ impl Application {
         shared: Arc<Shared>,
         clock: Clock,
         SnapshotAccess { manager, jobs: snapshots }: SnapshotAccess,
-        ApplySettings { pool, backlog_bytes_max, registry }: ApplySettings,
+        ApplySettings { pool, backlog_bytes_max, registry, comparisons }: ApplySettings,
     ) -> Self {
         let (id, span) = (group.id, group.span.clone());
         let pulse = applier.pulse();
@@ -104,6 +106,8 @@ impl Application {
             manager: Arc::clone(&manager),
             snapshots,
             registry,
+            comparisons,
+            pool: pool.clone(),
             fresh_at: BTreeMap::new(),
             entry_nanos: 1000,
             unreported_bytes: 0,
@@ -206,6 +210,8 @@ struct Worker {
     manager: Arc<SnapshotManager>,
     snapshots: Jobs,
     registry: Arc<Registry>,
+    comparisons: Comparisons,
+    pool: Pool,
     /// For each pending bounded read, the time at which its index was up to date.
     fresh_at: BTreeMap<Ticket, Time>,
     /// Moving average of the time to apply an entry; the last batch has a weight of one quarter.
@@ -259,8 +265,10 @@ impl Worker {
             Job::Apply(apply) => {
                 let (callers, count) = (apply.tickets().len() as u64, apply.entries().len() as u64);
                 let began = self.clock.now();
+                self.comparisons.advance(&mut self.applier, &self.pool, began);
                 let (applied, answers) = self.applier.apply(apply)?;
                 let at = self.clock.now();
+                self.comparisons.advance(&mut self.applier, &self.pool, at);
                 let nanos = (at.as_nanos() - began.as_nanos()) / count.max(1);
                 self.entry_nanos = (3 * self.entry_nanos + nanos) / 4;
                 self.shared.set_applied(applied.last().index);

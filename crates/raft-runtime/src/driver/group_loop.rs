@@ -8,6 +8,7 @@
 //! The loop is a task on the node's tokio runtime (`executor.rs`).
 
 mod log_growth;
+mod newcomer;
 mod pause;
 mod publish;
 mod snapshots;
@@ -34,6 +35,7 @@ use raft_storage::Query;
 use tracing::Instrument as _;
 
 pub(crate) use self::log_growth::LogGrowth;
+pub(crate) use self::newcomer::Newcomer;
 use self::pause::{Pause, brings_entries};
 pub(crate) use self::spacing::Spacing;
 pub(crate) use self::watch::Watch;
@@ -293,18 +295,11 @@ impl GroupLoop {
                 self.limit_log(now);
             }
             Input::Loaded(loaded) => self.node.handle_loaded(now, loaded),
-            Input::Applied(applied, at) => {
-                self.stages.apply(applied.last().index, at);
-                let before = self.node.state().last_applied();
-                self.node.handle_applied(now, applied);
-                let has_waited = |(index, _): &(Index, _)| before < *index || before == Index::ZERO;
-                if self.wanted_snapshots.iter().any(has_waited) {
-                    // The snapshot was requested before the core knew that its entry is applied.
-                    self.node.capture(now);
-                }
-            }
+            Input::Applied(applied, at) => self.handle_applied(now, applied, at),
             Input::Captured(captured) => self.node.handle_captured(now, *captured),
             Input::Unreadable(reason) => self.watch.unreadable = Some(reason),
+            Input::Met(peer, likeness) => self.met(now, peer, likeness)?,
+            Input::Compared(trouble) => self.note_comparison(trouble),
             Input::Fetched(fetched) => {
                 self.node.handle_fetched(now, *fetched);
                 // An installed snapshot may leave nothing to capture for the callers that wait.
@@ -356,15 +351,17 @@ impl GroupLoop {
             TransportEvent::Message { envelope, .. }
                 if self.is_paused() && brings_entries(&envelope.message.body) => {}
             TransportEvent::Message { envelope, room } => {
+                let Some(message) = self.screen(envelope.message) else { return };
                 if room.class() == Class::Bulk {
-                    later.push(envelope.message);
+                    later.push(message);
                 } else {
-                    self.node.handle_message(now, envelope.message);
+                    self.node.handle_message(now, message);
                 }
             }
             TransportEvent::PeerUp(peer) => {
                 self.shared.event_log.record(Event::PeerConnected { peer: peer.node });
                 self.shared.set_refusal(peer.node, None);
+                self.watch.newcomer.iter_mut().for_each(|it| it.forget(peer.node));
                 self.node.handle_connected(now, peer.node);
             }
             TransportEvent::PeerDown(node) => {

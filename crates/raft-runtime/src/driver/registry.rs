@@ -19,6 +19,7 @@ use crate::driver::turns::Turns;
 use crate::driver::wakes::Wakes;
 use crate::error::Halted;
 use crate::lock::{Mutex, RwLock};
+use crate::node::knowledge::Knowledge;
 use crate::shared::input::{Input, panic_message};
 use crate::shared::input_queue::InputQueue;
 
@@ -35,6 +36,7 @@ pub(crate) struct Registry {
     /// Whether the node is a host of many groups.
     pub(crate) is_host: bool,
     pub(crate) peers: Mutex<Peers>,
+    pub(crate) knowledge: Arc<Knowledge>,
     pub(crate) load: Load,
     pub(crate) turns: Turns,
     /// Set on a host, once it has its runtime.
@@ -233,6 +235,9 @@ impl InboundHandler for Registry {
         let mut arrivals = arrivals.into_iter().peekable();
         while let Some(arrival) = arrivals.next() {
             let TransportEvent::Message { envelope, .. } = &arrival else {
+                if let TransportEvent::PeerUp(peer) = &arrival {
+                    self.knowledge.forget(peer.node);
+                }
                 if self.is_host {
                     log_connection(&arrival);
                 }

@@ -9,6 +9,8 @@ use tokio::sync::watch;
 
 use crate::error::End;
 use crate::metrics::Metrics;
+use crate::node::knowledge::Knowledge;
+use crate::node::open::Types;
 use crate::shared::group_state::Shared;
 use crate::shared::input_queue::InputQueue;
 use crate::telemetry::traces::Sampling;
@@ -26,6 +28,9 @@ pub(crate) struct Running {
     pub(crate) ended: watch::Receiver<Option<End>>,
     pub(crate) timeouts: Timeouts,
     pub(crate) copies: Arc<Copies>,
+    pub(crate) knowledge: Arc<Knowledge>,
+    pub(crate) types: Option<&'static Types>,
+    pub(crate) allows_downgrade: bool,
 }
 
 /// Time limits derived from the configuration, and the sampling of traces.

@@ -17,6 +17,7 @@ use crate::handle::change_codec::{
     decode_command, decode_request, decode_response, decode_version_request, encode_answer,
     encode_request, encode_response,
 };
+use crate::handle::description::Question;
 use crate::handle::raft::Raft;
 use crate::shared::input::Input;
 use crate::shared::pending::Refusal;
@@ -270,6 +271,9 @@ async fn handle(registry: Weak<Registry>, request: Bytes, operation_timeout: Dur
     if let Some(group) = decode_version_request(request.clone()) {
         let version = raft(group, operation_timeout).map(|raft| raft.node.application_version);
         return version.map(|it| Bytes::copy_from_slice(&it.to_le_bytes())).unwrap_or_default();
+    }
+    if let Some((group, question)) = Question::decode(request.clone()) {
+        return question.serve(raft(group, operation_timeout)).await;
     }
     let Ok((group, request, limit)) = decode_request(request) else { return Bytes::new() };
     let Some(raft) = raft(group, limit) else { return Bytes::new() };

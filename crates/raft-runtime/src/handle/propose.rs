@@ -161,8 +161,14 @@ impl Raft {
         requested_at: Instant,
         may_be_applied: bool,
     ) -> Result<Response, WriteError> {
+        let tag = payload.session();
         let result =
             self.submit_until_deadline(refused, payload, requested_at, may_be_applied).await;
+        if let (Err(WriteError::Session(SessionError::AnswerGone)), Some(tag)) = (&result, tag)
+            && let Some(bytes) = Box::pin(self.fetch_answer(tag)).await
+        {
+            return Ok(Response { bytes, ..Response::default() });
+        }
         result.map_err(|error| self.explained(error))
     }
 
@@ -208,7 +214,7 @@ impl Raft {
         let Some(_admitted) = admitted else {
             return Err(if may_be_applied { WriteError::Dropped } else { WriteError::Overloaded });
         };
-        let is_repeatable = payload.session().is_some();
+        let is_repeatable = payload.session().is_some() || payload.named_session().is_some();
         loop {
             let attempt_ends = if is_repeatable {
                 deadline.min(began + self.node.timeouts.attempt_timeout)

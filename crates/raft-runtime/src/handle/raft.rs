@@ -1,6 +1,5 @@
 //! `Raft`: the handle of a running node. Cheap to clone, `Send` and `Sync`.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,11 +13,10 @@ use raft_core::{
 };
 use raft_storage::{Applier, Discarded, Query};
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::driver::running::Running;
 use crate::error::{Halted, ReadError, WriteError};
-use crate::handle::change_codec::encode_version_request;
 use crate::handle::events::Events;
 use crate::metrics::Metrics;
 use crate::shared::input::{Input, Inspect};
@@ -436,7 +434,7 @@ impl Raft {
     fn exclusion(&self) -> Option<String> {
         // A stray member of another history must not stop a group that works.
         let excludes = |trouble: &Trouble| {
-            if matches!(trouble, Trouble::TwoHistories { .. }) {
+            if matches!(trouble, Trouble::TwoHistories { .. } | Trouble::OtherState { .. }) {
                 self.leader().is_none()
             } else {
                 trouble.node() == Some(self.id())
@@ -461,54 +459,6 @@ impl Raft {
     /// The current leader; `None` if unknown.
     pub fn leader(&self) -> Option<NodeId> {
         NodeId::new(self.node.shared.leader.load(Ordering::Acquire))
-    }
-
-    /// The version of the application on each member, as set with
-    /// [`Builder::application_version`](crate::Builder::application_version) or
-    /// [`State::VERSION`](crate::State::VERSION). `None` for a member that this node has not been
-    /// connected with since it started.
-    pub async fn application_versions(&self) -> BTreeMap<NodeId, Option<u32>> {
-        let mut known = self.node.metrics.transport.application_versions();
-        known.insert(self.id(), self.node.application_version);
-        let members = self.membership().await;
-        let mut versions = BTreeMap::new();
-        for node in members.members().keys() {
-            let mut version = known.get(node).copied();
-            // A host announces one version, and a group may have a later one.
-            if self.node.metrics.group.is_some() && version < Some(self.node.application_version) {
-                version = version.max(self.version_at(*node).await);
-            }
-            versions.insert(*node, version);
-        }
-        versions
-    }
-
-    async fn version_at(&self, node: NodeId) -> Option<u32> {
-        let asked = self.node.metrics.transport.request(node, encode_version_request(self.group()));
-        let answer = timeout(self.node.timeouts.attempt_timeout, asked).await.ok()?.ok()?;
-        Some(u32::from_le_bytes(*answer.first_chunk()?))
-    }
-
-    /// Waits until all members run this version of the application or a later one. From then on
-    /// they know the commands that came with it: propose these only afterwards. There is no time
-    /// limit.
-    ///
-    /// # Errors
-    ///
-    /// [`ReadError::Stopped`] if the node stops first.
-    pub async fn wait_for_version(&self, version: u32) -> Result<(), ReadError> {
-        let mut ended = self.node.ended.clone();
-        loop {
-            let versions = self.application_versions().await;
-            if versions.values().all(|known| known.is_some_and(|known| known >= version)) {
-                return Ok(());
-            }
-            let pause = self.node.timeouts.retry_interval;
-            // The timeout elapses unless the node has stopped.
-            if timeout(pause, ended.wait_for(Option::is_some)).await.is_ok() {
-                return Err(ReadError::Stopped);
-            }
-        }
     }
 
     /// The index of the last entry known to be committed.

@@ -16,8 +16,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::WriteError;
+use crate::handle::description::Question;
 use crate::handle::raft::Raft;
 use crate::lock::Mutex;
+use crate::node::open::random_u64;
 
 /// A client session: every command proposed through it is applied exactly once, even if the leader
 /// changes or answers are lost. Cheap to clone; clones share the session.
@@ -96,13 +98,46 @@ impl Raft {
     /// [`WriteError`]. If the outcome is unknown, a session may exist. It stays idle and is evicted
     /// when its slot is needed.
     pub async fn open_session(&self) -> Result<Session, WriteError> {
-        let limits = self.node.shared.session_limits;
-        let opened = self.submit(Payload::open_session(&limits), Instant::now(), false).await?;
+        let (requested_at, limits) = (Instant::now(), self.node.shared.session_limits);
+        let may_name = self.may_name_sessions(self.deadline_from(requested_at)).await;
+        let Some(random) = random_u64().ok().filter(|_| may_name) else {
+            return self.open_numbered_session(requested_at).await;
+        };
+        // The id is above all indexes, and exact as a number of JSON.
+        let client = Index::new(1 << 52 | random >> 12);
+        self.submit(Payload::open_named_session(client, &limits), requested_at, false).await?;
+        Ok(self.session(client))
+    }
+
+    /// Opens a session whose id is an index, as all versions can. Its tags must not outlive this
+    /// replica, because another group or history has the same ids.
+    pub(crate) async fn open_numbered_session(
+        &self,
+        requested_at: Instant,
+    ) -> Result<Session, WriteError> {
+        let open = Payload::open_session(&self.node.shared.session_limits);
+        Ok(self.session(self.submit(open, requested_at, false).await?.id.index))
+    }
+
+    fn session(&self, client: Index) -> Session {
         // A session uses a quarter of the limit, and leaves the rest for other sessions and for
         // retries.
-        let window = (limits.commands_max / 4).max(1);
+        let window = (self.node.shared.session_limits.commands_max / 4).max(1);
         let serials = Serials { inner: Mutex::default(), window, moved: Notify::new() };
-        Ok(Session { raft: self.clone(), client: opened.id.index, serials: Arc::new(serials) })
+        Session { raft: self.clone(), client, serials: Arc::new(serials) }
+    }
+
+    /// Asks the other members for an answer that this node lacks, because its state machine held
+    /// the command at its start.
+    pub(super) async fn fetch_answer(&self, tag: SessionTag) -> Option<Bytes> {
+        let question = Question::Answer { tag, applied: self.applied_index() };
+        for node in self.membership().await.members().keys().filter(|node| **node != self.id()) {
+            if let Ok(answer) = self.ask(*node, question, self.node.timeouts.attempt_timeout).await
+            {
+                return Some(answer);
+            }
+        }
+        None
     }
 
     /// Proposes a command with a session tag that the caller manages, for remote clients that retry
@@ -129,7 +164,8 @@ impl Session {
         Self { raft: raft.clone(), ..self.clone() }
     }
 
-    /// The id of the session: the index of the entry that opened it.
+    /// The id of the session: a random number below 2^53, which no other group or history has.
+    /// Until all members have been seen with a version after 0.2, it is the index of its entry.
     pub const fn client(&self) -> Index {
         self.client
     }

@@ -10,6 +10,7 @@ use crate::handle::change_codec::{
     decode_command, decode_request, decode_response, decode_version_request, encode_command,
     encode_request, encode_response, encode_version_request,
 };
+use crate::handle::description::{Description, Question};
 
 /// Gives the input to each decoder.
 ///
@@ -34,6 +35,12 @@ pub fn fuzz_requests(input: &[u8]) {
     }
     if let Ok(failures) = decode_failures(bytes()) {
         assert_eq!(decode_failures(encode_failures(&failures)), Ok(failures));
+    }
+    if let Some((group, question)) = Question::decode(bytes()) {
+        assert_eq!(Question::decode(question.encode(group)), Some((group, question)));
+    }
+    if let Ok(description) = Description::decode(bytes()) {
+        assert_eq!(Description::decode(description.encode()), Ok(description));
     }
     if let Some(group) = decode_version_request(bytes()) {
         assert_eq!(decode_version_request(encode_version_request(group)), Some(group));

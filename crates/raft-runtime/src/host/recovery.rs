@@ -283,9 +283,9 @@ impl GroupHost {
     /// The state after all entries of the log of a group.
     fn replay(&self, id: GroupId) -> Result<Applier, StartError> {
         let group = self.configured(id);
-        let (state, compare_types) = (group.applier, group.compare_types);
+        let (state, types) = (group.applier, group.types);
         let state = state.ok_or(NO_PROGRAM)?;
-        let log = self.with_storage(move |storage| read_log(storage, id, compare_types))??.restored;
+        let log = self.with_storage(move |storage| read_log(storage, id, types))??.restored;
         let opened = &self.inner.resources.opened;
         let mut applier = restore_state(state, opened, id, &log)?;
         let mut next = log.covered().index.next();

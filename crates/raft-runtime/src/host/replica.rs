@@ -18,7 +18,7 @@ use crate::handle::raft::Raft;
 use crate::host::deletion::{Deletion, OwnData};
 use crate::host::group_host::{GroupHost, Idle};
 use crate::host::monitoring::lacks_vote;
-use crate::node::open::{CompareTypes, NewApplier, read_log, recover};
+use crate::node::open::{NewApplier, Types, read_log, recover};
 use crate::node::resources::{close_group, new_queue};
 use crate::shared::input::Input;
 use crate::telemetry::event_log::Event;
@@ -31,7 +31,7 @@ pub struct GroupBuilder {
     id: GroupId,
     pub(super) applier: Option<NewApplier>,
     pub(crate) database: Option<OwnData>,
-    pub(crate) compare_types: Option<CompareTypes>,
+    pub(crate) types: Option<&'static Types>,
     pub(crate) application_version: u32,
     pub(crate) make_typed: Option<MakeTyped>,
     /// Why the state machine that was given cannot run.
@@ -71,13 +71,14 @@ impl GroupBuilder {
     /// Starts the group in the place that was reserved for it.
     pub(super) fn start_in(self, queue: GroupQueue) -> Result<(Raft, Option<Typed>), StartError> {
         self.refusal.map_or(Ok(()), Err)?;
-        let Self { host, id, applier: state, compare_types, application_version, .. } = self;
+        let Self { host, id, applier: state, types, application_version, .. } = self;
         host.inner.databases.lock().extend(self.database.map(|it| (id, Arc::new(it))));
         let (resources, _entered) = (&host.inner.resources, queue.span.clone().entered());
         let state = state.ok_or(StartError::Missing("state machine"))?;
-        let log = host.with_storage(move |storage| read_log(storage, id, compare_types))??;
+        let log = host.with_storage(move |storage| read_log(storage, id, types))??;
         let none: [(u64, Bytes); 0] = [];
         let mut settings = host.inner.settings.clone();
+        settings.types = types;
         settings.config = settings.config.with_group(none);
         settings.application_version = settings.application_version.max(application_version);
         let mut recovered = recover(&resources.opened, log, state, &settings.config)?;
@@ -109,7 +110,7 @@ impl GroupHost {
             id,
             applier: None,
             database: None,
-            compare_types: None,
+            types: None,
             application_version: 0,
             make_typed: None,
             refusal: None,

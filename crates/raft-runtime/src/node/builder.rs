@@ -17,7 +17,7 @@ use crate::driver::registry::Registry;
 use crate::error::{End, Halted, StartError};
 use crate::handle::membership::leader_requests;
 use crate::handle::raft::Raft;
-use crate::node::open::{CompareTypes, NewApplier, open_storage, read_log, recover};
+use crate::node::open::{NewApplier, Types, open_storage, read_log, recover};
 use crate::node::resources::{Opened, Resources, close_group, new_queue, spawn_host};
 use crate::shared::admission::Admission;
 
@@ -51,7 +51,6 @@ impl Raft {
 pub struct Builder {
     pub(crate) settings: GroupSettings,
     pub(crate) storage: Option<Box<dyn Storage>>,
-    pub(crate) compare_types: Option<CompareTypes>,
     applier: Option<NewApplier>,
     transport: Option<Arc<dyn Transport>>,
     pub(crate) inbox: InboxLimits,
@@ -71,6 +70,7 @@ pub(crate) struct GroupSettings {
     pub(crate) application_version: u32,
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     pub(crate) logs_troubles: bool,
+    pub(crate) types: Option<&'static Types>,
 }
 
 impl Builder {
@@ -86,11 +86,11 @@ impl Builder {
             application_version: 0,
             uses_reserve: None,
             logs_troubles: true,
+            types: None,
         };
         Self {
             settings,
             storage: None,
-            compare_types: None,
             applier: None,
             transport: None,
             inbox: InboxLimits::default(),
@@ -197,7 +197,7 @@ impl Builder {
         let state = self.applier.take().ok_or(StartError::Missing("state machine"))?;
         let settings = self.settings.clone();
         let (opened, transport) = self.open(&mut *storage)?;
-        let log = read_log(&mut *storage, GroupId::ZERO, self.compare_types)?;
+        let log = read_log(&mut *storage, GroupId::ZERO, settings.types)?;
         let recovered = recover(&opened, log, state, &settings.config)?;
 
         let registry = Arc::new(Registry::default());

@@ -1,5 +1,6 @@
 //! Opens a storage and reads a group from it; creates storages from a state or from a survivor.
 
+use std::any::TypeId;
 use std::sync::Arc;
 
 use raft_core::{
@@ -7,7 +8,7 @@ use raft_core::{
     Restored, SnapshotMeta, StateMachine, Term,
 };
 use raft_storage::{
-    Applier, Copies, FoundError, Refounded, SnapshotCompression, SnapshotWork, Storage,
+    Applier, Copies, FIRST, FoundError, Refounded, SnapshotCompression, SnapshotWork, Storage,
 };
 
 use crate::clock::Clock;
@@ -17,8 +18,16 @@ use crate::node::resources::{Opened, Recovered};
 /// Makes the applier of a state machine, which has not looked at a log yet.
 pub(crate) type NewApplier = Box<dyn FnOnce() -> Applier + Send>;
 
-/// Rejects stored data of other types; see [`Builder::replicate`](crate::Builder::replicate).
-pub(crate) type CompareTypes = fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>;
+/// The types of a state and its commands; see [`Builder::replicate`](crate::Builder::replicate).
+#[derive(Debug)]
+pub(crate) struct Types {
+    pub(crate) id: fn() -> TypeId,
+    /// Rejects stored data of other types.
+    pub(crate) compare_stored: fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>,
+    pub(crate) describe: fn() -> Vec<u8>,
+    /// What this program would misread of a peer with that description, with or without its state.
+    pub(crate) difference: fn(&[u8], bool) -> Option<String>,
+}
 
 /// The log of a group, as the storage has it.
 pub(crate) struct StoredLog {
@@ -48,15 +57,15 @@ pub(crate) fn open_storage(
 pub(crate) fn read_log(
     storage: &mut dyn Storage,
     group: GroupId,
-    compare_types: Option<CompareTypes>,
+    types: Option<&Types>,
 ) -> Result<StoredLog, StartError> {
     let restored = storage.restore(group).map_err(StartError::Storage)?;
     if let Some(first) = restored.holes.first() {
         let count = restored.holes.len();
         tracing::warn!(%group, count, first = %first.id, "log entries are damaged on this disk");
     }
-    if let Some(compare_types) = compare_types {
-        compare_types(storage, group, &restored)?;
+    if let Some(types) = types {
+        (types.compare_stored)(storage, group, &restored)?;
     }
     Ok(StoredLog { group, restored, is_verified: storage.verifies_payloads() })
 }
@@ -70,12 +79,19 @@ pub(crate) fn recover(
 ) -> Result<Recovered, StartError> {
     let applier = restore_state(state, opened, group, &restored)?;
     let applier = applier.with_verified_payloads(is_verified);
+    // Members that were bootstrapped with different states may have the same id of a history.
+    let is_backup = |it: &SnapshotMeta| {
+        it.last_included == FIRST
+            && it.membership.members().values().all(|it| it.incarnation.is_none())
+    };
+    let first = restored.snapshot.as_ref().filter(|it| is_backup(it));
+    let first_fingerprint = first.and_then(|_| applier.fingerprint()?());
     let config = config.clone().with_seed(random_u64()?);
     let config = config.with_unix_seconds_at_zero(opened.clock.unix_seconds_at_zero());
     let now = opened.clock.now();
     let node = RaftNode::new(config, opened.identity.peer.incarnation, restored, now)
         .map_err(StartError::Config)?;
-    Ok(Recovered { applier, node })
+    Ok(Recovered { applier, node, first_fingerprint })
 }
 
 /// Restores the state machine from the newest snapshot of the log, unless it is already newer.

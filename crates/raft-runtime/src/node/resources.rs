@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use raft_core::{GroupId, Identity, Index, RaftConfig, RaftNode, Time};
 use raft_net::{Inbox, InboxLimits, Transport};
-use raft_storage::{Applier, Copies, SnapshotManager, Storage};
+use raft_storage::{Applier, Copies, FIRST, SnapshotManager, Storage};
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
 use crate::driver::apply::{Application, ApplySettings};
+use crate::driver::comparisons::Comparisons;
 use crate::driver::disk_thread::{Disk, DiskSettings};
 use crate::driver::executor::Executor;
-use crate::driver::group_loop::{GroupLoop, LogGrowth, Spacing, Watch};
+use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, Spacing, Watch};
 use crate::driver::log_limit::LogLimit;
 use crate::driver::pool::Pool;
 use crate::driver::registry::Registry;
@@ -47,6 +48,8 @@ pub(crate) struct Opened {
 pub(crate) struct Recovered {
     pub(crate) applier: Applier,
     pub(crate) node: RaftNode,
+    /// The fingerprint of the backup, if the log has no later snapshot.
+    pub(crate) first_fingerprint: Option<u64>,
 }
 
 /// What the groups of a node share.
@@ -73,6 +76,7 @@ impl Resources {
         config: &RaftConfig,
     ) -> Result<(Self, Executor), StartError> {
         let system = |error: io::Error| StartError::System(error.to_string());
+        registry.knowledge.read(&*storage)?;
         let inbox = Inbox::new(inbox, Arc::clone(&registry) as _);
         let executor = Executor::new(transport.home()).map_err(system)?;
         executor
@@ -111,6 +115,7 @@ impl Resources {
         )
         .map_err(system)?;
         let (disk, stages, events) = (Arc::new(disk), StageTimes::default(), Arc::default());
+        registry.knowledge.disk.get_or_init(|| Arc::downgrade(&disk));
         Ok((Self { opened, registry, transport, disk, snapshots, stages, events, pool }, executor))
     }
 
@@ -119,28 +124,19 @@ impl Resources {
     pub(crate) fn group(
         &self,
         group: GroupQueue,
-        Recovered { applier, mut node }: Recovered,
+        Recovered { applier, mut node, first_fingerprint }: Recovered,
         settings: &GroupSettings,
     ) -> (Raft, Box<GroupLoop>, watch::Sender<Option<End>>) {
         let (id, inputs, span) = (group.id, Arc::clone(&group.inputs), group.span.clone());
         let Opened { manager, clock, .. } = &self.opened;
-        let timeouts = Timeouts::new(&settings.config, settings.trace_one_in);
         node.reserve_for(settings.uses_reserve);
         let event_log = EventLog::of_group(id, Arc::clone(&self.events));
         let (shared, status) = share(&node, &applier, settings, self.stages.clone(), event_log);
-        let watch = Watch::new(&applier, settings.operation_timeout);
+        shared.health.fingerprints.lock().extend(first_fingerprint.map(|it| (FIRST.index, it)));
+        let newcomer = Newcomer::new(&node, settings.types.is_some(), first_fingerprint.is_some());
+        let watch = Watch::new(&applier, settings.operation_timeout, newcomer);
         let (ended_sender, ended) = watch::channel(None);
-        let running = Arc::new(Running {
-            id: node.id(),
-            group: id,
-            application_version: settings.application_version,
-            inputs: Arc::clone(&inputs),
-            shared: Arc::clone(&shared),
-            metrics: self.metrics(id, &shared),
-            ended,
-            timeouts,
-            copies: Arc::clone(&self.opened.copies),
-        });
+        let running = Arc::new(self.running(&group, &shared, ended, settings));
         let application = Application::new(
             applier,
             group,
@@ -151,6 +147,7 @@ impl Resources {
                 pool: self.pool.clone(),
                 backlog_bytes_max: settings.config.limits.apply_backlog_bytes_max,
                 registry: Arc::clone(&self.registry),
+                comparisons: Comparisons::new(&running, settings.config.snapshots.entries),
             },
         );
         let log_growth =
@@ -159,7 +156,7 @@ impl Resources {
             group: id,
             span,
             registry: Arc::clone(&self.registry),
-            stages: Stages::new(shared.stages.clone(), timeouts.sampling, &node),
+            stages: Stages::new(shared.stages.clone(), running.timeouts.sampling, &node),
             node,
             clock: *clock,
             disk: self.disk.for_group(id, Arc::clone(&inputs)),
@@ -174,7 +171,7 @@ impl Resources {
             transfers: Vec::new(),
             wanted_snapshots: Vec::new(),
             logs_troubles: settings.logs_troubles,
-            heartbeat_interval: timeouts.retry_interval,
+            heartbeat_interval: running.timeouts.retry_interval,
             busy_wait_max: longest_election_timeout(&settings.config),
             uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
@@ -188,6 +185,29 @@ impl Resources {
             running: Arc::clone(&running),
         };
         (Raft::new(running, settings.operation_timeout), Box::new(group_loop), ended_sender)
+    }
+
+    fn running(
+        &self,
+        group: &GroupQueue,
+        shared: &Arc<Shared>,
+        ended: watch::Receiver<Option<End>>,
+        settings: &GroupSettings,
+    ) -> Running {
+        Running {
+            id: settings.config.node_id(),
+            group: group.id,
+            application_version: settings.application_version,
+            inputs: Arc::clone(&group.inputs),
+            shared: Arc::clone(shared),
+            metrics: self.metrics(group.id, shared),
+            ended,
+            timeouts: Timeouts::new(&settings.config, settings.trace_one_in),
+            copies: Arc::clone(&self.opened.copies),
+            knowledge: Arc::clone(&self.registry.knowledge),
+            types: settings.types,
+            allows_downgrade: settings.config.allows_downgrade(),
+        }
     }
 
     fn metrics(&self, id: GroupId, shared: &Arc<Shared>) -> Metrics {
@@ -211,6 +231,7 @@ impl Resources {
     /// they may still pass a snapshot to these threads.
     pub(crate) fn stop_threads(&self) {
         self.pool.stop_tasks();
+        self.registry.knowledge.try_save();
         self.disk.stop();
         self.snapshots.stop();
     }

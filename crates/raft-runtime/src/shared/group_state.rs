@@ -47,6 +47,8 @@ pub(crate) struct Health {
     pub(crate) awaits_vote: AtomicBool,
     pub(crate) seems_removed: AtomicBool,
     pub(crate) unhealthy: Mutex<Vec<NodeId>>,
+    /// The last fingerprints of the state, ascending.
+    pub(crate) fingerprints: Mutex<Vec<(Index, u64)>>,
     /// The troubles that the application has found.
     pub(crate) reported: Mutex<Vec<Trouble>>,
 }

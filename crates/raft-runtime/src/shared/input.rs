@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raft_core::{
     Applied, Captured, ChangeRequest, FatalError, Fetched, Loaded, NodeId, Payload, Persisted,
-    ReadMode, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time,
+    ReadMode, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Trouble,
 };
 use raft_net::TransportEvent;
 use raft_storage::{Applier, Query, StorageError};
@@ -43,6 +43,10 @@ pub(crate) enum Input {
     Captured(Box<Captured>),
     /// The state machine has refused its own snapshot for this reason.
     Unreadable(String),
+    /// What a newcomer has found out about a peer.
+    Met(NodeId, Likeness),
+    /// The leader has the same fingerprint, or with a trouble another one.
+    Compared(Option<Box<Trouble>>),
     Fetched(Box<Fetched>),
     Snapshot(SnapshotAnswer),
     /// Asks the group to take a snapshot and to drop as much of its log as possible.
@@ -67,6 +71,14 @@ pub(crate) enum Input {
     /// The name of the thread and the message of its panic.
     Panicked(&'static str, String),
     Stop,
+}
+
+/// Whether a peer has the types and the backup of this node.
+#[derive(Debug)]
+pub(crate) enum Likeness {
+    Same,
+    Differs(String),
+    Unknown,
 }
 
 /// A proposal on its way to the main loop.

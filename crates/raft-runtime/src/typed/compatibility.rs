@@ -1,6 +1,7 @@
 //! Compares the types of a program with those that data was written with: at the start of a node,
 //! and in the tests of an application.
 
+use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -14,8 +15,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::StartError;
 use crate::lock::Mutex;
+use crate::node::open::Types;
 use crate::typed::schema::Shape;
 use crate::typed::state::State;
+
+/// The types of a state, for a node that compares its disk with them in this way.
+pub(crate) const fn types_of<S: State>(
+    compare_stored: fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>,
+) -> Types {
+    let difference = |theirs: &[u8], has_snapshot: bool| {
+        let mut theirs = decode::<Shape>(theirs)?;
+        if !has_snapshot {
+            theirs.remove("state");
+        }
+        theirs.difference(&Shape::of::<S>().0)
+    };
+    Types {
+        id: TypeId::of::<S>,
+        compare_stored,
+        describe: || encode(&Shape::of::<S>().0),
+        difference,
+    }
+}
 
 /// Compares the types of this program with the stored description of the types that the log and the
 /// snapshots were written with, and extends the description if necessary.

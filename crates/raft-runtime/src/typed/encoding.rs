@@ -12,7 +12,7 @@ use raft_core::{EntryId, FatalError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Serialize};
 
-use self::fingerprint::fingerprint;
+pub(super) use self::fingerprint::fingerprint;
 use crate::error::WriteError;
 
 /// How the commands, answers and snapshots of a [`State`](crate::State) are stored. A group keeps

@@ -9,7 +9,7 @@ use crate::host::group_host::GroupHost;
 use crate::host::managed::Program;
 use crate::host::replica::GroupBuilder;
 use crate::node::builder::Builder;
-use crate::typed::compatibility::{compare_group_types, record_group_types};
+use crate::typed::compatibility::{compare_group_types, record_group_types, types_of};
 use crate::typed::replicated::Replicated;
 use crate::typed::state::{State, TypedStateMachine};
 
@@ -41,7 +41,7 @@ impl GroupBuilder {
         self.refusal = TypedStateMachine::check_initial(&state).err();
         let state = TypedStateMachine::new(state);
         let shared = state.clone();
-        self.compare_types = Some(compare_group_types::<S>);
+        self.types = Some(const { &types_of::<S>(compare_group_types::<S>) });
         self.application_version = S::VERSION;
         self.make_typed = Some(Box::new(|raft| Arc::new(Replicated::new(raft, shared))));
         self.state_machine(state)

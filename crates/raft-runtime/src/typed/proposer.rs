@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::Mutex;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 use crate::error::WriteError;
 use crate::handle::raft::Raft;
@@ -38,6 +38,6 @@ impl Proposer {
         if let Some(session) = &*session {
             return Ok(session.through(raft));
         }
-        Ok(session.insert(raft.open_session().await?).clone())
+        Ok(session.insert(raft.open_numbered_session(Instant::now()).await?).clone())
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::timeout_at;
 use crate::error::{ReadError, StartError, WriteError};
 use crate::handle::raft::{Consistency, Raft};
 use crate::node::builder::Builder;
-use crate::typed::compatibility::compare_types;
+use crate::typed::compatibility::{compare_types, types_of};
 use crate::typed::proposer::Proposer;
 use crate::typed::state::{State, TypedStateMachine};
 
@@ -69,7 +69,7 @@ impl Builder {
     /// As [`start`](Self::start), and [`StartError::Types`] if the stored data was written by a
     /// program with an incompatible `S` or `S::Command`, or if `state` cannot be encoded.
     pub fn replicate<S: State>(mut self, state: S) -> Result<Replicated<S>, StartError> {
-        self.compare_types = Some(compare_types::<S>);
+        self.settings.types = Some(const { &types_of::<S>(compare_types::<S>) });
         TypedStateMachine::check_initial(&state)?;
         let state = TypedStateMachine::new(state);
         let raft = self.application_version(S::VERSION).state_machine(state.clone()).start()?;

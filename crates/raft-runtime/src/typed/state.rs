@@ -10,15 +10,15 @@ use std::sync::{Arc, RwLockReadGuard};
 
 use bytes::Bytes;
 use raft_core::{
-    Checksum, EntryId, FatalError, GroupId, Index, SnapshotError, SnapshotSource, Splittable,
-    StateMachine, StateMachineCodec, Term,
+    Checksum, EntryId, FatalError, Fingerprint, GroupId, Index, SnapshotError, SnapshotSource,
+    Splittable, StateMachine, StateMachineCodec, Term,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::{StartError, WriteError};
 use crate::shared::input::panic_message;
-use crate::typed::encoding::{Encoding, Format};
+use crate::typed::encoding::{Encoding, Format, fingerprint};
 use crate::typed::state_lock::StateLock;
 
 /// The replicated data of an application, and the commands that change it.
@@ -192,7 +192,7 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
-        let (state, part) = (self.whole().clone(), self.part.clone());
+        let (state, part) = (self.state.freeze().expect("no command panicked"), self.part.clone());
         Ok(Box::new(Frozen(Some(move || {
             let state = Self::FORMAT.write_checked::<S>(state)?;
             let part = part.map(|part| Self::FORMAT.write_checked::<Part<S>>(&*part));
@@ -221,6 +221,11 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
     fn digest(&self) -> Option<u64> {
         let (state, part) = (Self::show(&*self.whole()), self.part.as_deref().map(Self::show));
         Some(Checksum::of(&with_part(state, part)).get().into())
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        let state = self.state.freeze()?;
+        Some(Box::new(move || fingerprint(&state, Encoding::Named).ok()))
     }
 
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {

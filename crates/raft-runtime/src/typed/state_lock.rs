@@ -4,9 +4,10 @@
 //! * A waiting reader holds no lock: a future that is not polled cannot block commands.
 //! * Between long commands there is a short gap for waiting readers.
 
-use std::sync::{Condvar, PoisonError, RwLock, RwLockReadGuard, TryLockError};
+use std::sync::{Arc, Condvar, PoisonError, RwLock, RwLockReadGuard, TryLockError, Weak};
 use std::time::Duration;
 
+use serde::{Serialize, Serializer};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
@@ -17,11 +18,22 @@ use crate::lock::Mutex;
 #[derive(Debug, Default)]
 pub(crate) struct StateLock<S> {
     state: RwLock<S>,
+    /// The clone of the present state, while one is in use.
+    frozen: Mutex<Weak<S>>,
     /// Notified after each change.
     changed: Notify,
     /// Number of readers that wait for the writer.
     waiting: Mutex<usize>,
     fewer: Condvar,
+}
+
+/// A clone of a state.
+pub(crate) struct SharedClone<S>(Arc<S>);
+
+impl<S: Serialize> Serialize for SharedClone<S> {
+    fn serialize<T: Serializer>(&self, serializer: T) -> Result<T::Ok, T::Error> {
+        S::serialize(&self.0, serializer)
+    }
 }
 
 /// After a command of this duration, the writer leaves a gap for readers.
@@ -34,6 +46,7 @@ impl<S> StateLock<S> {
     pub(crate) fn new(state: S) -> Self {
         Self {
             state: RwLock::new(state),
+            frozen: Mutex::default(),
             changed: Notify::new(),
             waiting: Mutex::new(0),
             fewer: Condvar::new(),
@@ -49,6 +62,7 @@ impl<S> StateLock<S> {
         let began = Instant::now();
         let notify = NotifyOnDrop(&self.changed);
         let mut state = self.state.write().expect("no command panicked");
+        *self.frozen.lock() = Weak::new();
         let changed = change(&mut state);
         drop(state);
         drop(notify);
@@ -63,6 +77,7 @@ impl<S> StateLock<S> {
     /// Replaces the state, also after a panic.
     pub(crate) fn replace(&self, state: S) {
         *self.state.write().unwrap_or_else(PoisonError::into_inner) = state;
+        *self.frozen.lock() = Weak::new();
         self.state.clear_poison();
         self.changed.notify_waiters();
     }
@@ -70,6 +85,17 @@ impl<S> StateLock<S> {
     /// Locks the state for reading; blocks the thread. `None` if a change panicked.
     pub(crate) fn look(&self) -> Option<RwLockReadGuard<'_, S>> {
         self.state.read().ok()
+    }
+
+    /// A clone of the state. A snapshot and a fingerprint of the same entry share one.
+    pub(crate) fn freeze(&self) -> Option<SharedClone<S>>
+    where
+        S: Clone,
+    {
+        let (state, mut frozen) = (self.look()?, self.frozen.lock());
+        let clone = frozen.upgrade().unwrap_or_else(|| Arc::new(state.clone()));
+        *frozen = Arc::downgrade(&clone);
+        Some(SharedClone(clone))
     }
 
     /// Like `look`, for a task. A change may take long, so the caller should set a timeout.

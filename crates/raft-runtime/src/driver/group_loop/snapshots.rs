@@ -1,6 +1,6 @@
 //! Serves the callers that ask for a snapshot, and orders the snapshots of the members.
 
-use raft_core::{Index, NodeId, SnapshotError, SnapshotMeta, Time};
+use raft_core::{Applied, Index, NodeId, SnapshotError, SnapshotMeta, Time};
 
 use super::GroupLoop;
 use crate::driver::snapshot_thread;
@@ -20,6 +20,18 @@ impl GroupLoop {
             self.node.capture(now);
             self.snapshots.submit(snapshot_thread::Job::Hurry(self.group));
             self.wanted_snapshots.push((applied, answer));
+        }
+    }
+
+    /// Handles the receipt of entries that were applied at the time `at`.
+    pub(super) fn handle_applied(&mut self, now: Time, applied: Applied, at: Time) {
+        self.stages.apply(applied.last().index, at);
+        let before = self.node.state().last_applied();
+        self.node.handle_applied(now, applied);
+        let has_waited = |(index, _): &(Index, _)| before < *index || before == Index::ZERO;
+        if self.wanted_snapshots.iter().any(has_waited) {
+            // The snapshot was requested before the core knew that its entry is applied.
+            self.node.capture(now);
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raft_core::{Index, ReadMode, Time, Trouble};
 use raft_storage::Applier;
 
-use super::GroupLoop;
+use super::{GroupLoop, Newcomer};
 use crate::driver::apply;
 use crate::shared::pending::Refusal;
 
@@ -21,15 +21,24 @@ pub(crate) struct Watch {
     patience: Duration,
     /// How far the state machine was when it was last seen at work, and since when.
     seen: Option<(apply::Progress, Time)>,
+    pub(super) newcomer: Option<Box<Newcomer>>,
+    /// Set while the last fingerprint differs from that of the leader.
+    differs: Option<Box<Trouble>>,
 }
 
 impl Watch {
-    pub(crate) fn new(applier: &Applier, patience: Duration) -> Self {
+    pub(crate) fn new(
+        applier: &Applier,
+        patience: Duration,
+        newcomer: Option<Box<Newcomer>>,
+    ) -> Self {
         Self {
             needs_read_index: applier.unconfirmed().is_some(),
             unreadable: None,
             patience,
             seen: None,
+            newcomer,
+            differs: None,
         }
     }
 }
@@ -69,9 +78,16 @@ impl GroupLoop {
             && published.swap(seems_removed, Ordering::AcqRel) != seems_removed
     }
 
+    pub(super) fn note_comparison(&mut self, differs: Option<Box<Trouble>>) {
+        self.watch.differs = differs;
+        self.publish(true);
+    }
+
     /// The troubles of the protocol, and those of the state machine.
     pub(super) fn troubles(&mut self, now: Time) -> Vec<Trouble> {
         let mut troubles = self.node.troubles();
+        troubles.extend(self.watch.newcomer.iter().flat_map(|it| it.troubles()));
+        troubles.extend(self.watch.differs.as_deref().cloned());
         let unreadable = self.watch.unreadable.clone();
         troubles.extend(unreadable.map(|reason| Trouble::UnreadableSnapshot { reason }));
         let Watch { seen, patience, .. } = &mut self.watch;

@@ -11,7 +11,7 @@ const DEPTH_MAX: u32 = 256;
 
 /// Fails for a value that the encoding cannot store. The hash of a compact value has only its
 /// variants, because programs of earlier versions may change other parts when they read them.
-pub(super) fn fingerprint(value: &impl Serialize, encoding: Encoding) -> Result<u64, String> {
+pub(crate) fn fingerprint(value: &impl Serialize, encoding: Encoding) -> Result<u64, String> {
     let hash = match encoding {
         Encoding::Compact => value.serialize(Walker::<false>(0)),
         Encoding::Named => value.serialize(Walker::<true>(0)),

@@ -1,0 +1,183 @@
+//! What the members of a group ask each other about their programs and states.
+//! `docs/internals/WIRE_FORMAT.md` has the bytes. Versions up to 0.2 answer with none.
+
+use std::time::Duration;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use raft_core::codec::{CodecError, Reader, put_varint};
+use raft_core::{GroupId, Index, NodeId, SessionTag};
+use raft_net::RequestError;
+use raft_storage::operations::{Fact, GroupFact};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::handle::raft::Raft;
+
+const DESCRIBE: u8 = 6;
+const ANSWER: u8 = 7;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Question {
+    Describe {
+        with_types: bool,
+    },
+    /// Asks for the answer to a command that has taken effect up to this entry.
+    Answer {
+        tag: SessionTag,
+        applied: Index,
+    },
+}
+
+/// A replica, as it describes itself to another.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Description {
+    pub(crate) version: u32,
+    /// The highest version that it knows all members to have run.
+    pub(crate) reached: u32,
+    pub(crate) names_sessions: bool,
+    pub(crate) has_snapshot: bool,
+    pub(crate) fingerprints: Vec<(Index, u64)>,
+    pub(crate) types: Bytes,
+}
+
+/// Why a peer has not described its replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Undescribed {
+    /// It cannot be reached, or the transport has no requests.
+    NotSent,
+    Silent,
+    /// Its library is of version 0.2 or earlier.
+    Old,
+    /// The group does not run there.
+    Absent,
+}
+
+impl Question {
+    pub(crate) fn encode(self, group: GroupId) -> Bytes {
+        let (kind, numbers) = match self {
+            Self::Describe { with_types } => (DESCRIBE, vec![with_types.into()]),
+            Self::Answer { tag, applied } => {
+                (ANSWER, vec![tag.client.get(), tag.serial, applied.get()])
+            }
+        };
+        let mut out = BytesMut::from(&[kind][..]);
+        [group.get()].into_iter().chain(numbers).for_each(|number| put_varint(&mut out, number));
+        out.freeze()
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Option<(GroupId, Self)> {
+        let mut reader = Reader::new(bytes);
+        let kind = reader.byte("kind").ok().filter(|kind| [DESCRIBE, ANSWER].contains(kind))?;
+        let mut next = || reader.varint("number").ok();
+        let group = GroupId::new(next()?);
+        if kind == DESCRIBE {
+            return Some((group, Self::Describe { with_types: next()? != 0 }));
+        }
+        let tag = SessionTag { client: Index::new(next()?), serial: next()?, answered: 0 };
+        Some((group, Self::Answer { tag, applied: Index::new(next()?) }))
+    }
+
+    /// The response: 1 and the content, or 0.
+    pub(crate) async fn serve(self, raft: Option<Raft>) -> Bytes {
+        let content = match (self, raft) {
+            (Self::Describe { with_types }, Some(raft)) => {
+                Some(raft.description(with_types).encode())
+            }
+            (Self::Answer { tag, applied }, Some(raft)) => raft.kept_answer(tag, applied).await,
+            (_, None) => None,
+        };
+        [&[content.is_some().into()], &content.unwrap_or_default()[..]].concat().into()
+    }
+}
+
+impl Description {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u32_le(self.version);
+        out.put_u32_le(self.reached);
+        out.put_u8(u8::from(self.names_sessions) | u8::from(self.has_snapshot) << 1);
+        put_varint(&mut out, self.fingerprints.len() as u64);
+        for (index, fingerprint) in &self.fingerprints {
+            put_varint(&mut out, index.get());
+            out.put_u64_le(*fingerprint);
+        }
+        put_varint(&mut out, self.types.len() as u64);
+        out.put_slice(&self.types);
+        out.freeze()
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, CodecError> {
+        let mut it = Reader::new(bytes);
+        let (version, reached, flags) = (it.u32("version")?, it.u32("reached")?, it.byte("flags")?);
+        let fingerprints = (0..it.count("fingerprints", 9)?)
+            .map(|_| Ok((Index::new(it.varint("index")?), it.u64("fingerprint")?)))
+            .collect::<Result<_, _>>()?;
+        let [names_sessions, has_snapshot] = [1, 2].map(|bit| flags & bit != 0);
+        let types = it.bytes("types")?;
+        Ok(Self { version, reached, names_sessions, has_snapshot, fingerprints, types })
+    }
+}
+
+impl Raft {
+    pub(crate) fn description(&self, with_types: bool) -> Description {
+        let (node, group) = (&self.node, self.group());
+        let mut announced = node.metrics.transport.application_versions();
+        announced.insert(self.id(), node.application_version);
+        let members = node.shared.status.borrow().membership.clone();
+        let seen = members.members().keys().map(|it| announced.get(it).copied().unwrap_or(0)).min();
+        let types = node.types.filter(|_| with_types).map(|it| (it.describe)());
+        let catalog = node.knowledge.catalog.lock();
+        Description {
+            version: node.application_version,
+            reached: catalog.version(group).max(seen.unwrap_or(0)),
+            names_sessions: catalog.of(group).contains(&GroupFact::NamesSessions),
+            has_snapshot: with_types && !node.metrics.snapshots.list_of(group).is_empty(),
+            fingerprints: node.shared.health.fingerprints.lock().clone(),
+            types: types.unwrap_or_default().into(),
+        }
+    }
+
+    async fn kept_answer(&self, tag: SessionTag, applied: Index) -> Option<Bytes> {
+        timeout(self.node.timeouts.handover_timeout, self.wait_applied(applied))
+            .await
+            .ok()?
+            .ok()?;
+        self.with_applier(move |applier| applier.kept_answer(tag)).await.ok()?
+    }
+
+    pub(crate) async fn ask(
+        &self,
+        node: NodeId,
+        question: Question,
+        limit: Duration,
+    ) -> Result<Bytes, Undescribed> {
+        let asked = self.node.metrics.transport.request(node, question.encode(self.group()));
+        match timeout(limit, asked).await {
+            Ok(Ok(bytes)) if bytes.is_empty() => Err(Undescribed::Old),
+            Ok(Ok(bytes)) if bytes[0] == 1 => Ok(bytes.slice(1..)),
+            Ok(Ok(_)) => Err(Undescribed::Absent),
+            Ok(Err(RequestError::NotSent)) => Err(Undescribed::NotSent),
+            Ok(Err(RequestError::NoResponse | _)) | Err(_) => Err(Undescribed::Silent),
+        }
+    }
+
+    pub(crate) async fn describe(
+        &self,
+        node: NodeId,
+        with_types: bool,
+    ) -> Result<Description, Undescribed> {
+        let limit = self.node.timeouts.handover_timeout;
+        let bytes = self.ask(node, Question::Describe { with_types }, limit).await?;
+        Description::decode(bytes).map_err(|_| Undescribed::Absent)
+    }
+
+    /// Stores a fact of this group, so that it is known after a restart with a member down.
+    pub(super) async fn remember(&self, fact: GroupFact) {
+        let knowledge = std::sync::Arc::clone(&self.node.knowledge);
+        let is_news = !knowledge.catalog.lock().learn([Fact::Group(self.group(), fact)]).is_empty();
+        // A host saves the facts of its many groups together.
+        if is_news && self.node.metrics.group.is_none() {
+            drop(spawn_blocking(move || knowledge.try_save()).await);
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The versions that the members of a group run: of the application, and of this library.
+
+use std::collections::BTreeMap;
+
+use raft_core::{Index, NodeId};
+use raft_storage::operations::GroupFact;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::error::ReadError;
+use crate::handle::change_codec::encode_version_request;
+use crate::handle::description::Undescribed;
+use crate::handle::raft::Raft;
+
+/// A member that has not said its version is asked again after this many election timeouts.
+const SILENT_TIMEOUTS: u32 = 10;
+
+impl Raft {
+    /// The version of the application on each member, as set with
+    /// [`Builder::application_version`](crate::Builder::application_version) or
+    /// [`State::VERSION`](crate::State::VERSION). `None` for a member that this node has not been
+    /// connected with since it started.
+    pub async fn application_versions(&self) -> BTreeMap<NodeId, Option<u32>> {
+        let mut known = self.node.metrics.transport.application_versions();
+        known.insert(self.id(), self.node.application_version);
+        let members = self.membership().await;
+        let mut versions = BTreeMap::new();
+        for node in members.members().keys() {
+            let mut version = known.get(node).copied();
+            // A host announces one version, and a group may have a later one.
+            if self.node.metrics.group.is_some() && version < Some(self.node.application_version) {
+                version = version.max(self.version_at(*node).await);
+            }
+            versions.insert(*node, version);
+        }
+        versions
+    }
+
+    async fn version_at(&self, node: NodeId) -> Option<u32> {
+        let asked = self.node.metrics.transport.request(node, encode_version_request(self.group()));
+        let answer = timeout(self.node.timeouts.attempt_timeout, asked).await.ok()?.ok()?;
+        Some(u32::from_le_bytes(*answer.first_chunk()?))
+    }
+
+    /// Waits until all members run this version of the application or a later one. From then on
+    /// they know the commands that came with it: propose these only afterwards. A member that is
+    /// down counts if all members have run that version before. There is no time limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError::Stopped`] if the node stops first.
+    pub async fn wait_for_version(&self, version: u32) -> Result<(), ReadError> {
+        let mut ended = self.node.ended.clone();
+        while !self.has_reached(version).await {
+            let pause = self.node.timeouts.retry_interval;
+            // The timeout elapses unless the node has stopped.
+            if timeout(pause, ended.wait_for(Option::is_some)).await.is_ok() {
+                return Err(ReadError::Stopped);
+            }
+        }
+        self.remember(GroupFact::Version(version)).await;
+        Ok(())
+    }
+
+    async fn has_reached(&self, version: u32) -> bool {
+        let (mut behind, mut others) = (Vec::new(), Vec::new());
+        let versions = self.application_versions().await;
+        for (node, known) in &versions {
+            if *known >= Some(version) { &mut others } else { &mut behind }.push(*node);
+        }
+        if behind.is_empty() {
+            // A node that joins knows no member at first.
+            return !versions.is_empty();
+        }
+        // What a host announces may be lower than the version of a group.
+        let (network, is_host) = (self.node.metrics.network(), self.node.metrics.group.is_some());
+        let is_down = |node| network.peers.get(node).is_none_or(|it| !it.is_connected);
+        let is_silent =
+            |node| *node != self.id() && (versions[node].is_none() || is_host && is_down(node));
+        if !behind.iter().all(is_silent) {
+            return false;
+        }
+        let mut reached = self.description(false).reached;
+        for node in others.into_iter().filter(|node| *node != self.id()) {
+            if reached < version {
+                reached = self.describe(node, false).await.map_or(0, |it| it.reached);
+            }
+        }
+        reached >= version
+    }
+
+    /// Whether all members can apply the entry that opens a session with a random id.
+    pub(super) async fn may_name_sessions(&self, deadline: Instant) -> bool {
+        if self.node.allows_downgrade {
+            return false;
+        }
+        // The first entry gives a group its history, which proves that no member is of version 0.1.
+        drop(timeout_at(deadline, self.wait_applied(Index::new(1))).await);
+        let membership = self.membership().await;
+        let (mut current, mut has_silent) = (Vec::new(), false);
+        for node in membership.members().keys().filter(|node| **node != self.id()) {
+            match self.is_current(*node).await {
+                Some(true) => current.push(*node),
+                Some(false) => return false,
+                None => has_silent = true,
+            }
+        }
+        let mut names = !has_silent || self.description(false).names_sessions;
+        for node in current {
+            names = names || self.describe(node, false).await.is_ok_and(|it| it.names_sessions);
+        }
+        names &= membership.history().is_some() && membership.members().contains_key(&self.id());
+        if names {
+            self.remember(GroupFact::NamesSessions).await;
+        }
+        names
+    }
+
+    /// Whether the library of a node is later than version 0.2; `None` if it does not answer.
+    async fn is_current(&self, node: NodeId) -> Option<bool> {
+        let peer = self.node.knowledge.peer(node);
+        let mut peer = peer.lock().await;
+        if peer.is_current.is_none() && peer.silent_until.is_none_or(|at| at <= Instant::now()) {
+            match self.describe(node, false).await {
+                Ok(_) | Err(Undescribed::Absent) => peer.is_current = Some(true),
+                Err(Undescribed::Old) => peer.is_current = Some(false),
+                Err(Undescribed::NotSent | Undescribed::Silent) => {
+                    let pause = SILENT_TIMEOUTS * self.node.timeouts.handover_timeout;
+                    peer.silent_until = Some(Instant::now() + pause);
+                }
+            }
+        }
+        peer.is_current
+    }
+}

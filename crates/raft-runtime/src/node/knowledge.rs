@@ -1,0 +1,77 @@
+//! What a node knows beyond its logs: its catalog, and what its peers have said of their programs.
+
+use std::any::TypeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock, Weak};
+
+use raft_core::NodeId;
+use raft_storage::Storage;
+use raft_storage::operations::{Catalog, Fact};
+use tokio::time::Instant;
+
+use crate::driver::disk_thread::Disk;
+use crate::error::StartError;
+use crate::lock::Mutex;
+
+#[derive(Debug, Default)]
+pub(crate) struct Knowledge {
+    pub(crate) catalog: Mutex<Catalog>,
+    /// The digest of the catalog on the disk. The lock is held during a write.
+    saved: Mutex<u64>,
+    pub(super) disk: OnceLock<Weak<Disk>>,
+    /// A task holds the inner lock while it asks, so that a thousand groups ask once.
+    peers: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<PeerProgram>>>>,
+}
+
+/// What is known of the process that runs on a peer.
+#[derive(Debug, Default)]
+pub(crate) struct PeerProgram {
+    /// Whether its library is later than version 0.2.
+    pub(crate) is_current: Option<bool>,
+    /// It has not answered, and is not asked for that again before this time.
+    pub(crate) silent_until: Option<Instant>,
+    /// The states of this node whose types it shares.
+    pub(crate) same_types: BTreeSet<TypeId>,
+}
+
+impl Knowledge {
+    pub(super) fn read(&self, storage: &dyn Storage) -> Result<(), StartError> {
+        let stored = storage.catalog().map_err(StartError::Storage)?.unwrap_or_default();
+        let mut catalog = self.catalog.lock();
+        catalog.learn(Fact::decode_all(stored.into()).unwrap_or_default());
+        *self.saved.lock() = catalog.digest();
+        Ok(())
+    }
+
+    /// Makes the catalog durable. It blocks.
+    pub(crate) fn save(&self) -> Result<(), StartError> {
+        let (mut saved, catalog) = (self.saved.lock(), self.catalog.lock());
+        let digest = catalog.digest();
+        if digest == *saved {
+            return Ok(());
+        }
+        let bytes = Fact::encode_all(catalog.facts());
+        drop(catalog);
+        let disk = self.disk.get().and_then(Weak::upgrade).ok_or(StartError::Stopped)?;
+        let written = disk.with_storage(move |storage| storage.set_catalog(&bytes));
+        written.ok_or(StartError::Stopped)?.map_err(StartError::Storage)?;
+        *saved = digest;
+        Ok(())
+    }
+
+    /// Saves the catalog for a caller that can go on without that, because peers have it, too.
+    pub(crate) fn try_save(&self) {
+        if let Err(error @ StartError::Storage(_)) = self.save() {
+            tracing::warn!(%error, "cannot store the catalog");
+        }
+    }
+
+    pub(crate) fn peer(&self, node: NodeId) -> Arc<tokio::sync::Mutex<PeerProgram>> {
+        Arc::clone(self.peers.lock().entry(node).or_default())
+    }
+
+    /// Forgets the program of a peer that has connected, because it may be another one now.
+    pub(crate) fn forget(&self, node: NodeId) {
+        self.peers.lock().remove(&node);
+    }
+}

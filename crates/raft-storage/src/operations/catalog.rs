@@ -1,0 +1,269 @@
+//! `Catalog`: the facts that a node knows of its cluster.
+//!
+//! Nodes pass facts on to each other in any order, and none is ever taken back. So the lack of a
+//! fact proves nothing, and no quorum is needed. `docs/internals/WIRE_FORMAT.md` has the bytes.
+
+mod codec;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, checksum};
+use raft_core::{EntryId, GroupId, HistoryId, Index, NodeId};
+
+/// Something that has happened in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fact {
+    /// A node has this address, or none after it was drained. The highest generation counts.
+    Node {
+        node: NodeId,
+        generation: u64,
+        address: Option<Bytes>,
+    },
+    Group(GroupId, GroupFact),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GroupFact {
+    /// The id is meant for the first members with this checksum.
+    Created(u32),
+    /// It counts once the new history has begun.
+    Replaces(Box<Replacement>),
+    /// A replica of a history that replaces others has run.
+    Begun(HistoryId),
+    Split(Box<SplitFact>),
+    /// The state would agree to the split into this group again, so that its consent proves nothing.
+    Repeatable(GroupId),
+    /// The replicas of a history are to be deleted, unless they have later entries.
+    Ended {
+        history: Option<HistoryId>,
+        upto: Index,
+        keeps_copy: bool,
+    },
+    /// All members have run this version of the application.
+    Version(u32),
+    /// All members have run a version of the library that gives sessions random ids.
+    NamesSessions,
+}
+
+/// One history takes the place of another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replacement {
+    pub old: Option<HistoryId>,
+    pub by: HistoryId,
+    /// The last index that the operation has seen of the old history.
+    pub upto: Index,
+    /// The new history has applied the splits of the old one up to this entry.
+    pub splits_upto: EntryId,
+    /// The groups of the other known splits, each with whether the new history has its part.
+    pub parts: Vec<(GroupId, bool)>,
+}
+
+impl Replacement {
+    fn may_have_part(&self, split: &SplitFact) -> bool {
+        let known = self.parts.iter().find(|(new, _)| *new == split.new);
+        known.map_or(split.history == self.old && split.id > self.splits_upto, |it| it.1)
+    }
+}
+
+/// An entry of a history has split a group off.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SplitFact {
+    pub history: Option<HistoryId>,
+    pub id: EntryId,
+    pub new: GroupId,
+    pub new_history: HistoryId,
+    pub at: Bytes,
+}
+
+/// Whether a replica may run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Standing {
+    #[default]
+    Current,
+    /// Another history has its place. `has_more` if that does not know of all entries here.
+    Replaced {
+        by: HistoryId,
+        has_more: bool,
+    },
+    /// It was split from this group, which has since begun a history that may have the part.
+    Orphan {
+        old: GroupId,
+    },
+    Ended {
+        keeps_copy: bool,
+    },
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    nodes: BTreeMap<NodeId, (u64, Option<Bytes>)>,
+    groups: BTreeMap<GroupId, Vec<GroupFact>>,
+    /// The old group of each one that was split off.
+    sources: BTreeMap<GroupId, GroupId>,
+    /// The sum of the checksums of all facts.
+    digest: u64,
+}
+
+impl Fact {
+    pub(super) fn checksum(&self) -> u64 {
+        // Sums of plain CRCs of similar facts would cancel out.
+        let crc = checksum(CrcAlgorithm::Crc64Nvme, &Self::encode_all([self]));
+        let mixed = crc.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        mixed ^ mixed >> 29
+    }
+
+    /// Whether a node has to store it before it answers, because it stops replicas or operations.
+    pub const fn is_urgent(&self) -> bool {
+        !matches!(
+            self,
+            Self::Node { .. }
+                | Self::Group(
+                    _,
+                    GroupFact::Created(_) | GroupFact::Version(_) | GroupFact::NamesSessions
+                )
+        )
+    }
+}
+
+impl Catalog {
+    /// Equal catalogs have equal digests.
+    pub const fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// All facts, in the order of their subjects.
+    pub fn facts(&self) -> impl Iterator<Item = Fact> {
+        let nodes = self.nodes.iter().map(|(node, (generation, address))| Fact::Node {
+            node: *node,
+            generation: *generation,
+            address: address.clone(),
+        });
+        let groups = self.groups.iter();
+        nodes.chain(groups.flat_map(|(id, all)| all.iter().map(|it| Fact::Group(*id, it.clone()))))
+    }
+
+    /// Whether it has this fact, or one that outdates it.
+    pub fn knows(&self, fact: &Fact) -> bool {
+        match fact {
+            Fact::Node { node, generation, address } => {
+                self.nodes.get(node).is_some_and(|it| (it.0, &it.1) >= (*generation, address))
+            }
+            Fact::Group(id, GroupFact::Version(version)) => self.version(*id) >= *version,
+            Fact::Group(id, fact) => self.of(*id).contains(fact),
+        }
+    }
+
+    /// Adds facts, and returns those that were news.
+    pub fn learn(&mut self, facts: impl IntoIterator<Item = Fact>) -> Vec<Fact> {
+        facts.into_iter().filter(|fact| !self.knows(fact) && self.add(fact)).collect()
+    }
+
+    fn add(&mut self, fact: &Fact) -> bool {
+        let outdated = match fact.clone() {
+            Fact::Node { node, generation, address } => {
+                let before = self.nodes.insert(node, (generation, address));
+                before.map(|(generation, address)| Fact::Node { node, generation, address })
+            }
+            Fact::Group(id, fact) => {
+                if let GroupFact::Split(split) = &fact {
+                    self.sources.insert(split.new, id);
+                }
+                let all = self.groups.entry(id).or_default();
+                let is_version = |it: &GroupFact| matches!(it, GroupFact::Version(_));
+                let before = all.iter().position(|it| is_version(it) && is_version(&fact));
+                all.reserve_exact(1);
+                all.push(fact);
+                before.map(|at| Fact::Group(id, all.remove(at)))
+            }
+        };
+        let outdated = outdated.as_ref().map_or(0, Fact::checksum);
+        self.digest = self.digest.wrapping_add(fact.checksum()).wrapping_sub(outdated);
+        true
+    }
+
+    pub fn of(&self, group: GroupId) -> &[GroupFact] {
+        self.groups.get(&group).map_or(&[], Vec::as_slice)
+    }
+
+    /// The nodes that were not drained, with their addresses.
+    pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &Bytes)> {
+        self.nodes.iter().filter_map(|(node, (_, address))| Some((*node, address.as_ref()?)))
+    }
+
+    /// The fact that a node has this address now, or none; `None` if that is known.
+    pub fn news_of(&self, node: NodeId, address: Option<Bytes>) -> Option<Fact> {
+        let known = self.nodes.get(&node);
+        let generation = known.map_or(1, |it| it.0.saturating_add(1));
+        known.is_none_or(|it| it.1 != address).then_some(Fact::Node { node, generation, address })
+    }
+
+    /// The highest version of the application that all members of a group have run.
+    pub fn version(&self, group: GroupId) -> u32 {
+        let version = |it: &GroupFact| if let GroupFact::Version(it) = it { *it } else { 0 };
+        self.of(group).iter().map(version).max().unwrap_or_default()
+    }
+
+    /// The group from which this one was split.
+    pub fn source_of(&self, new: GroupId) -> Option<GroupId> {
+        self.sources.get(&new).copied()
+    }
+
+    /// The splits of all histories of a group, in the order of their entries.
+    pub fn splits(&self, group: GroupId) -> Vec<&SplitFact> {
+        let facts = self.of(group).iter();
+        let mut all: Vec<&SplitFact> = facts
+            .filter_map(|it| if let GroupFact::Split(it) = it { Some(&**it) } else { None })
+            .collect();
+        all.sort_by_key(|it| it.id);
+        all
+    }
+
+    /// The replacements in a group that have taken effect, or those that have not.
+    fn replacements(&self, group: GroupId, has_begun: bool) -> impl Iterator<Item = &Replacement> {
+        let facts = self.of(group);
+        let all = facts
+            .iter()
+            .filter_map(|it| if let GroupFact::Replaces(it) = it { Some(&**it) } else { None });
+        all.filter(move |it| facts.contains(&GroupFact::Begun(it.by)) == has_begun)
+    }
+
+    /// The fact that a running replica of this history proves.
+    pub fn proof_of(&self, group: GroupId, history: HistoryId) -> Option<Fact> {
+        let replaces = self.replacements(group, false).any(|it| it.by == history);
+        replaces.then_some(Fact::Group(group, GroupFact::Begun(history)))
+    }
+
+    /// Whether a group has ended, and no known history of it goes on.
+    pub fn has_ended(&self, group: GroupId) -> bool {
+        let goes_on = |it: &GroupFact| matches!(it, GroupFact::Begun(it) if self.standing(group, Some(*it), Index::ZERO) == Standing::Current);
+        let facts = self.of(group);
+        facts.iter().any(|it| matches!(it, GroupFact::Ended { .. })) && !facts.iter().any(goes_on)
+    }
+
+    /// The standing of a replica that knows its members, by its history and its last index.
+    pub fn standing(&self, group: GroupId, history: Option<HistoryId>, last: Index) -> Standing {
+        let ends = self.of(group).iter().filter_map(|it| {
+            let GroupFact::Ended { history: ended, upto, keeps_copy } = it else { return None };
+            // A first member may never have got an entry.
+            let is_meant = *ended == history || history.is_none() && last == Index::ZERO;
+            (is_meant && last <= *upto).then_some(*keeps_copy)
+        });
+        if let Some(keeps_copy) = ends.min() {
+            return Standing::Ended { keeps_copy };
+        }
+        let successors = self.replacements(group, true).filter(|it| it.old == history);
+        if let Some(it) = successors.max_by_key(|it| it.upto) {
+            return Standing::Replaced { by: it.by, has_more: last > it.upto };
+        }
+        let is_orphan = |old: &GroupId| {
+            let mut splits = self.splits(*old).into_iter();
+            let split = splits.find(|it| it.new == group && Some(it.new_history) == history);
+            split.is_some_and(|split| {
+                self.replacements(*old, true).any(|it| it.may_have_part(split))
+            })
+        };
+        let old = self.source_of(group).filter(is_orphan);
+        old.map_or(Standing::Current, |old| Standing::Orphan { old })
+    }
+}

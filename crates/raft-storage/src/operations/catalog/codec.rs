@@ -1,0 +1,145 @@
+//! The bytes of facts, equal on the disk and on the wire. Each fact has its length before it, so
+//! that a node passes over the kinds of later versions.
+
+use std::borrow::Borrow;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use raft_core::codec::{CodecError, Reader, put_varint};
+use raft_core::{GroupId, HistoryId, Index, NodeId};
+
+use super::{Fact, GroupFact, Replacement, SplitFact};
+use crate::fields::{put_bytes, put_history, put_id, take_history, take_id};
+
+impl Fact {
+    pub fn encode_all(facts: impl IntoIterator<Item = impl Borrow<Self>>) -> Bytes {
+        let (mut out, mut one) = (BytesMut::new(), BytesMut::new());
+        for fact in facts {
+            one.clear();
+            fact.borrow().put(&mut one);
+            put_bytes(&mut out, &one);
+        }
+        out.freeze()
+    }
+
+    pub fn decode_all(bytes: Bytes) -> Result<Vec<Self>, CodecError> {
+        let (mut reader, mut all) = (Reader::new(bytes), Vec::new());
+        while reader.remaining() > 0 {
+            // The copy keeps a fact from holding on to all the bytes.
+            all.extend(Self::take(Reader::new(Bytes::copy_from_slice(&reader.bytes("fact")?)))?);
+        }
+        Ok(all)
+    }
+
+    fn put(&self, out: &mut BytesMut) {
+        match self {
+            Self::Node { node, generation, address } => {
+                put_varint(out, node.get());
+                out.put_u8(address.is_some().into());
+                put_varint(out, *generation);
+                out.put_slice(address.as_deref().unwrap_or_default());
+            }
+            Self::Group(group, fact) => {
+                put_varint(out, group.get());
+                fact.put(out);
+            }
+        }
+    }
+
+    fn take(mut reader: Reader) -> Result<Option<Self>, CodecError> {
+        let (subject, kind) = (reader.varint("subject")?, reader.byte("kind")?);
+        if kind > 1 {
+            return Ok(
+                GroupFact::take(kind, reader)?.map(|it| Self::Group(GroupId::new(subject), it))
+            );
+        }
+        let node = NodeId::new(subject).ok_or(CodecError::Invalid("node", subject))?;
+        let generation = reader.varint("generation")?;
+        Ok(Some(Self::Node { node, generation, address: (kind == 1).then(|| reader.into_rest()) }))
+    }
+}
+
+impl GroupFact {
+    fn put(&self, out: &mut BytesMut) {
+        match self {
+            Self::Created(founders) => {
+                out.put_u8(2);
+                out.put_u32_le(*founders);
+            }
+            Self::Replaces(it) => {
+                out.put_u8(3);
+                put_history(out, it.old);
+                out.put_u128_le(it.by.get());
+                put_varint(out, it.upto.get());
+                put_id(out, it.splits_upto);
+                for (new, has_part) in &it.parts {
+                    put_varint(out, new.get());
+                    out.put_u8((*has_part).into());
+                }
+            }
+            Self::Begun(history) => {
+                out.put_u8(4);
+                out.put_u128_le(history.get());
+            }
+            Self::Split(it) => {
+                out.put_u8(5);
+                put_history(out, it.history);
+                put_id(out, it.id);
+                put_varint(out, it.new.get());
+                out.put_u128_le(it.new_history.get());
+                out.put_slice(&it.at);
+            }
+            Self::Repeatable(new) => {
+                out.put_u8(6);
+                put_varint(out, new.get());
+            }
+            Self::Ended { history, upto, keeps_copy } => {
+                out.put_u8(7);
+                put_history(out, *history);
+                put_varint(out, upto.get());
+                out.put_u8((*keeps_copy).into());
+            }
+            Self::Version(version) => {
+                out.put_u8(8);
+                out.put_u32_le(*version);
+            }
+            Self::NamesSessions => out.put_u8(9),
+        }
+    }
+
+    fn take(kind: u8, mut reader: Reader) -> Result<Option<Self>, CodecError> {
+        let history = |reader: &mut Reader| reader.u128("history").map(HistoryId::new);
+        let group = |reader: &mut Reader| reader.varint("group").map(GroupId::new);
+        let index = |reader: &mut Reader| reader.varint("index").map(Index::new);
+        let it = &mut reader;
+        Ok(Some(match kind {
+            2 => Self::Created(it.u32("founders")?),
+            3 => Self::Replaces(Box::new(Replacement {
+                old: take_history(it)?,
+                by: history(it)?,
+                upto: index(it)?,
+                splits_upto: take_id(it)?,
+                parts: std::iter::from_fn(|| {
+                    (it.remaining() > 0).then(|| Ok((group(it)?, it.byte("part")? != 0)))
+                })
+                .collect::<Result<_, CodecError>>()?,
+            })),
+            4 => Self::Begun(history(it)?),
+            5 => Self::Split(Box::new(SplitFact {
+                history: take_history(it)?,
+                id: take_id(it)?,
+                new: group(it)?,
+                new_history: history(it)?,
+                at: reader.into_rest(),
+            })),
+            6 => Self::Repeatable(group(it)?),
+            7 => Self::Ended {
+                history: take_history(it)?,
+                upto: index(it)?,
+                keeps_copy: it.byte("copy")? != 0,
+            },
+            8 => Self::Version(it.u32("version")?),
+            9 => Self::NamesSessions,
+            _ => return Ok(None),
+        }))
+    }
+}
