@@ -342,6 +342,13 @@ pub enum StartError {
         /// The new group.
         new: GroupId,
     },
+    /// A backup has the part of a group that was split off since.
+    HasPart {
+        /// The group.
+        group: GroupId,
+        /// The new group.
+        new: GroupId,
+    },
     /// The copy of a replica cannot be written, so it was not discarded.
     NoCopy {
         /// The group.
@@ -432,6 +439,11 @@ impl fmt::Display for StartError {
                     ),
                 }
             }
+            Self::HasPart { group, new } => write!(
+                f,
+                "the backup of group {group} has the part that group {new} serves: take that part \
+                 out of it, or delete group {new} first"
+            ),
             Self::NoCopy { group, reason } => write!(
                 f,
                 "cannot keep a copy of group {group}: {reason}; free some space, or use \
@@ -482,6 +494,7 @@ impl std::error::Error for StartError {
             | Self::AlreadyRunning { .. }
             | Self::Splits { .. }
             | Self::HasLeft { .. }
+            | Self::HasPart { .. }
             | Self::NoCopy { .. }
             | Self::Database { .. }
             | Self::Stopped => None,
@@ -498,8 +511,8 @@ pub enum OperationError {
     Invalid(String),
     /// Each of the given nodes has a replica of these groups already. All other groups are done.
     NoPlace(Vec<GroupId>),
-    /// The nodes have several histories of these groups, which were left alone. All other groups
-    /// are done.
+    /// The nodes have several histories of these groups, or have given their ids to other members.
+    /// They were left alone, and all other groups are done.
     Conflict(Vec<GroupId>),
     /// A node cannot do its part.
     Failed {
@@ -525,9 +538,9 @@ impl fmt::Display for OperationError {
             ),
             Self::Conflict(groups) => write!(
                 f,
-                "the nodes have several histories of {} groups, the first of them {}: compare \
-                 `list` on each node, force_remove the replicas that do not count, and repeat the \
-                 call",
+                "{} groups, the first of them {}, have several histories, or were created with \
+                 other members: compare `list` on each node, `discard` the replicas that do not \
+                 count, and repeat the call",
                 groups.len(),
                 groups.first().copied().unwrap_or_default()
             ),

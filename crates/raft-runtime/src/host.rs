@@ -1,6 +1,7 @@
 //! A node with many groups: it starts and deletes their replicas, shows their state, and carries
 //! out operations on all groups of a cluster.
 
+mod catalog;
 mod create;
 pub(crate) mod deletion;
 #[cfg(feature = "fuzz")]
@@ -11,10 +12,10 @@ pub(crate) mod managed;
 pub(crate) mod monitoring;
 mod new_group;
 pub(crate) mod operation;
-mod plan;
 mod recovery;
 pub(crate) mod replica;
 mod requests;
+mod restore;
 mod split;
 mod steps;
 pub(crate) mod survey;

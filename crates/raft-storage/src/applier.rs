@@ -28,7 +28,7 @@ use raft_core::{
     SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Ticket,
 };
 
-pub(crate) use self::position::newest_membership;
+pub use self::position::newest_membership;
 use self::records::{Lineage, Records};
 use self::split::{Context, NOT_SPLITTABLE, Splits};
 pub use self::split::{NewGroup, Split, SplitRefusal, SplitStep};
@@ -241,6 +241,24 @@ impl Applier {
     /// Its reason.
     pub fn check_split(&mut self, new: GroupId, at: &[u8]) -> Result<(), String> {
         self.machine.splittable().ok_or(NOT_SPLITTABLE)?.check_split(new, at)
+    }
+
+    /// Drops the part of a split that the log has missed, in a state that is about to begin a
+    /// history. A state that refuses does not have it.
+    #[doc(hidden)]
+    pub fn cut(&mut self, id: EntryId, new: GroupId, at: &[u8]) -> Result<(), FatalError> {
+        let machine = self.machine.splittable().ok_or_else(|| FatalError::new(NOT_SPLITTABLE))?;
+        // The later split proves that the earlier one has ended.
+        if self.splits.pending.take().is_some() {
+            machine.end_split()?;
+        }
+        if machine.begin_split(id, new, at)?.is_ok() {
+            machine.end_split()?;
+        }
+        self.machine.end_batch(self.applied())?;
+        // A database is no longer that of its log.
+        let records = self.records.as_mut().zip(self.machine.durable());
+        records.map_or(Ok(()), |(records, machine)| records.void(machine))
     }
 
     /// The value for [`Split::after`].

@@ -84,9 +84,9 @@ mod seal;
 mod snapshot;
 mod storage;
 
-#[doc(hidden)]
-pub use self::applier::Pulse;
 pub use self::applier::{Answer, Applier, NewGroup, Query, Split, SplitRefusal, SplitStep};
+#[doc(hidden)]
+pub use self::applier::{Pulse, newest_membership};
 pub use self::bootstrap::{BootstrapError, FIRST, begin_history, bootstrap, bootstrap_group};
 #[doc(hidden)]
 pub use self::discarded::Copies;

@@ -2,5 +2,17 @@
 //! API.
 
 mod catalog;
+mod plan;
+mod recovery;
+mod restore;
+mod split;
+mod step;
+mod survey;
 
 pub use self::catalog::{Catalog, Fact, GroupFact, Replacement, SplitFact, Standing};
+pub use self::plan::{Place, Places, Plan, Planner, Task};
+pub use self::recovery::resume;
+pub use self::restore::{BeforeRestore, Beginning, last_member_leaves};
+pub use self::split::{Creation, Cut, SplitPlan};
+pub use self::step::{ALL, Discard, Seen, Step, Survive};
+pub use self::survey::{Group, Replica, Survey};

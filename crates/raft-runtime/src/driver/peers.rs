@@ -65,6 +65,17 @@ impl Peers {
         }
     }
 
+    /// Whether a group has this node.
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|peer| !peer.listed.is_empty())
+    }
+
+    /// The members of all groups, with their addresses.
+    pub(crate) fn members(&self) -> BTreeMap<NodeId, Bytes> {
+        let members = self.nodes.iter().filter(|(_, peer)| !peer.listed.is_empty());
+        members.map(|(node, peer)| (*node, peer.address().address.into())).collect()
+    }
+
     /// Takes back one call of [`introduce`](Self::introduce).
     pub(crate) fn withdraw(&mut self, node: NodeId, address: &Bytes) {
         let introduced = &mut self.nodes.entry(node).or_default().introduced;

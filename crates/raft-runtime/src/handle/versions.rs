@@ -73,9 +73,10 @@ impl Raft {
         }
         // What a host announces may be lower than the version of a group.
         let (network, is_host) = (self.node.metrics.network(), self.node.metrics.group.is_some());
-        let is_down = |node| network.peers.get(node).is_none_or(|it| !it.is_connected);
-        let is_silent =
-            |node| *node != self.id() && (versions[node].is_none() || is_host && is_down(node));
+        let is_down = |node: &NodeId| network.peers.get(node).is_none_or(|it| !it.is_connected);
+        let is_silent = |node: &NodeId| {
+            *node != self.id() && (versions[node].is_none() || is_host && is_down(node))
+        };
         if !behind.iter().all(is_silent) {
             return false;
         }

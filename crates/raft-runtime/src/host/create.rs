@@ -7,6 +7,7 @@ use bytes::Bytes;
 use raft_core::{
     EntryId, GroupId, Membership, NodeId, Persist, RaftConfig, RaftNode, Restored, StateMachine,
 };
+use raft_storage::operations::{Creation, Fact, GroupFact};
 use raft_storage::{LogState, Storage, bootstrap_group};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -26,82 +27,182 @@ const GROUPS_MAX: usize = 50_000;
 /// others, and its groups would keep asking for them.
 const CREATED_MAX: usize = 256;
 
+/// The members that a creation waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Awaited {
+    All,
+    Majority,
+}
+
 impl GroupHost {
     /// Creates groups on all of these members, with one sync for hundreds, and starts them. Call it
     /// on any node. It waits for members that do not answer, without a time limit.
     ///
-    /// A group is left alone if one of the members knows that it has begun, also if it has moved to
-    /// other nodes since. So the call can be repeated, and a node that has lost its disk does not
-    /// begin a group again, unless it was its only first member.
+    /// A group is left alone if a node knows that it has begun or ended, also if it has other
+    /// members. So the call can be repeated, and a node that has lost its disk does not begin a
+    /// group again, unless it was its only first member.
     ///
     /// # Errors
     ///
     /// [`OperationError`] if a member is invalid or cannot write, or if this node has stopped.
+    /// [`OperationError::Conflict`] names the ids that were given to other members, of which none
+    /// that answers has the group.
     pub async fn create_groups<A: Into<Bytes>>(
         &self,
         groups: impl IntoIterator<Item = GroupId>,
         members: impl IntoIterator<Item = (u64, A)>,
     ) -> Result<(), OperationError> {
-        let members = members.into_iter().map(|(node, address)| (node, address.into()));
-        let members = checked_nodes(members)?;
-        let mut introductions = Introductions::new(self);
+        self.create_on(groups.into_iter().collect(), checked_members(members)?, Awaited::All).await
+    }
+
+    /// Like [`create_groups`](Self::create_groups), but it waits only for a majority of the members,
+    /// and of all known nodes. The others get the groups from their leaders when they are back.
+    ///
+    /// # Errors
+    ///
+    /// As [`create_groups`](Self::create_groups).
+    pub async fn add_groups<A: Into<Bytes>>(
+        &self,
+        groups: impl IntoIterator<Item = GroupId>,
+        members: impl IntoIterator<Item = (u64, A)>,
+    ) -> Result<(), OperationError> {
+        self.create_on(groups.into_iter().collect(), checked_members(members)?, Awaited::Majority)
+            .await
+    }
+
+    async fn create_on(
+        &self,
+        groups: BTreeSet<GroupId>,
+        members: BTreeMap<NodeId, Bytes>,
+        awaited: Awaited,
+    ) -> Result<(), OperationError> {
+        let mut nodes = Introductions::new(self);
         for (node, address) in &members {
-            introductions.add(*node, address, false);
+            nodes.add(*node, address, false);
         }
-        let groups: Vec<GroupId> = BTreeSet::from_iter(groups).into_iter().collect();
-        for groups in groups.chunks(GROUPS_MAX) {
-            let (groups, members) = (groups.to_vec(), members.clone());
-            let mut request = Create { groups, members, only_asks: true };
-            self.ask_all(&mut request).await?;
+        let mut taken = Vec::new();
+        for groups in Vec::from_iter(groups).chunks(GROUPS_MAX) {
+            let mut request =
+                Create { groups: groups.to_vec(), members: members.clone(), only_asks: true };
+            taken.extend(self.reserve_ids(&mut nodes, &mut request, awaited).await?);
+            let mut silent = BTreeSet::new();
             for groups in request.groups.chunks(CREATED_MAX) {
-                let (groups, members) = (groups.to_vec(), request.members.clone());
-                self.ask_all(&mut Create { groups, members, only_asks: false }).await?;
+                let mut request =
+                    Create { groups: groups.to_vec(), members: members.clone(), only_asks: false };
+                silent = self.ask_members(&mut request, awaited, silent).await?;
             }
         }
-        Ok(())
+        if taken.is_empty() { Ok(()) } else { Err(OperationError::Conflict(taken)) }
     }
 
-    /// Sends the request until each member has answered, and takes out the groups that have begun.
-    async fn ask_all(&self, request: &mut Create) -> Result<(), OperationError> {
-        let mut silent: Vec<NodeId> = request.members.keys().copied().collect();
+    /// Takes the groups out of the request that exist or have ended, and tells all nodes that the
+    /// others are being created. Returns the ids that the catalog has given to other members.
+    async fn reserve_ids(
+        &self,
+        nodes: &mut Introductions,
+        request: &mut Create,
+        awaited: Awaited,
+    ) -> Result<Vec<GroupId>, OperationError> {
         // If all groups have begun here, no other node has to answer.
-        let own = silent.extract_if(.., |node| request.only_asks && *node == self.id()).collect();
-        self.ask_until_answered(request, own).await?;
-        self.ask_until_answered(request, silent).await
+        self.ask_once(request, vec![self.id()]).await?;
+        if request.groups.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut answers = nodes.exchange(&[]).await;
+        let is_minority = |others: &BTreeMap<NodeId, bool>| {
+            2 * others.values().filter(|it| **it).count() < others.len()
+        };
+        while awaited == Awaited::Majority && is_minority(&answers) {
+            self.pause().await?;
+            answers = nodes.exchange(&[]).await;
+        }
+        answers.retain(|node, has_answered| *has_answered && !request.members.contains_key(node));
+        self.ask_once(request, answers.into_keys().collect()).await?;
+        let founders = Creation::founders(request.members.keys().copied());
+        let creation = |id: &GroupId| Creation::of(&self.catalog(), *id, founders);
+        request.groups.retain(|id| creation(id) != Creation::Ended);
+        // The members that answer may have lost the disks on which an earlier call has begun it.
+        let is_repeated = request.groups.iter().any(|id| creation(id) == Creation::Repeated);
+        let awaited = if is_repeated { Awaited::All } else { awaited };
+        self.ask_members(request, awaited, BTreeSet::new()).await?;
+        let mut taken: Vec<_> =
+            request.groups.extract_if(.., |id| creation(id) == Creation::Taken).collect();
+        if !request.groups.is_empty() {
+            // Of two calls for one id, at least one hears of the other.
+            let mut facts = nodes.addresses(request.members.keys().copied());
+            facts.extend(
+                request.groups.iter().map(|id| Fact::Group(*id, GroupFact::Created(founders))),
+            );
+            self.catalog().learn(facts.clone());
+            nodes.exchange(&facts).await;
+            taken.extend(request.groups.extract_if(.., |id| creation(id) == Creation::Taken));
+        }
+        request.groups.retain(|id| creation(id) != Creation::Ended);
+        Ok(taken)
     }
 
-    /// Asks the nodes at the same time, because a group that runs on one of them keeps asking the
-    /// others until it runs there, too.
-    async fn ask_until_answered(
+    /// Sends the request until the awaited members have answered, and returns the others. Those
+    /// that `were_silent` are asked only if the rest is not enough.
+    async fn ask_members(
         &self,
         request: &mut Create,
-        mut silent: Vec<NodeId>,
-    ) -> Result<(), OperationError> {
+        awaited: Awaited,
+        were_silent: BTreeSet<NodeId>,
+    ) -> Result<BTreeSet<NodeId>, OperationError> {
+        let members: BTreeSet<NodeId> = request.members.keys().copied().collect();
+        let mut silent =
+            self.ask_once(request, members.difference(&were_silent).copied().collect()).await?;
+        silent.extend(were_silent);
+        let silent_max = if awaited == Awaited::All { 0 } else { (members.len() - 1) / 2 };
         for round in 0_u64.. {
-            if request.groups.is_empty() {
+            if silent.len() <= silent_max || request.groups.is_empty() {
                 break;
             }
-            let (mut asked, limit) = (JoinSet::new(), self.inner.settings.operation_timeout);
-            for node in std::mem::take(&mut silent) {
-                let (host, request) = (self.clone(), Request::Create(request.clone()));
-                asked.spawn(async move { (node, host.ask(node, &request, limit).await) });
-            }
-            for (node, answer) in asked.join_all().await {
-                match answer.and_then(|answer| decode_groups(answer).ok()) {
-                    Some(Ok(begun)) => request.groups.retain(|id| !begun.contains(id)),
-                    Some(Err(reason)) => return Err(OperationError::Failed { node, reason }),
-                    None => silent.push(node),
-                }
-            }
-            if silent.is_empty() {
-                break;
-            }
-            self.check_running()?;
             if round >= 8 && round.is_power_of_two() {
-                tracing::warn!(?silent, "groups are created when all of their members answer");
+                tracing::warn!(?silent, "groups are created when more of their members answer");
             }
-            sleep(self.inner.settings.config.heartbeat_interval).await;
+            self.pause().await?;
+            // Another call may begin the groups meanwhile.
+            let asked = if request.only_asks && round % 8 == 7 { &members } else { &silent };
+            let again = self.ask_once(request, asked.iter().copied().collect()).await?;
+            silent.retain(|node| again.contains(node));
         }
+        Ok(silent)
+    }
+
+    /// Takes the groups out of the request that have begun on these nodes, and returns the silent
+    /// ones. It asks them at the same time, because a group that runs on one of them keeps asking
+    /// the others until it runs there, too.
+    async fn ask_once(
+        &self,
+        request: &mut Create,
+        nodes: Vec<NodeId>,
+    ) -> Result<BTreeSet<NodeId>, OperationError> {
+        let (mut asked, limit) = (JoinSet::new(), self.inner.settings.operation_timeout);
+        for node in nodes.into_iter().filter(|_| !request.groups.is_empty()) {
+            let (host, mut request) = (self.clone(), request.clone());
+            if !request.members.contains_key(&node) {
+                // A node refuses a request that does not name it.
+                request.members = [(node, Bytes::new())].into();
+            }
+            asked.spawn(
+                async move { (node, host.ask(node, &Request::Create(request), limit).await) },
+            );
+        }
+        let mut silent = BTreeSet::new();
+        for (node, answer) in asked.join_all().await {
+            match answer.and_then(|answer| decode_groups(answer).ok()) {
+                Some(Ok(begun)) => request.groups.retain(|id| !begun.contains(id)),
+                Some(Err(reason)) => return Err(OperationError::Failed { node, reason }),
+                None => drop(silent.insert(node)),
+            }
+        }
+        Ok(silent)
+    }
+
+    async fn pause(&self) -> Result<(), OperationError> {
+        self.check_running()?;
+        sleep(self.inner.settings.config.heartbeat_interval).await;
         Ok(())
     }
 
@@ -260,6 +361,12 @@ fn led_first_by(
     let first = groups.first().map_or(0, |id| spread(*id, members.len()));
     let turns = groups.iter().zip(members.keys().cycle().skip(first));
     turns.filter(|(_, member)| **member == node).map(|(id, _)| *id).collect()
+}
+
+fn checked_members<A: Into<Bytes>>(
+    members: impl IntoIterator<Item = (u64, A)>,
+) -> Result<BTreeMap<NodeId, Bytes>, OperationError> {
+    checked_nodes(members.into_iter().map(|(node, address)| (node, address.into())))
 }
 
 /// The nodes by their ids, which have to be valid and different.

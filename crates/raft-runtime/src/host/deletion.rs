@@ -3,8 +3,12 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
-use raft_core::{ChangeError as ChangeRefusal, EntryId, GroupId, NodeId, Restored, SnapshotError};
-use raft_storage::{Applier, Discarded, Storage};
+use raft_core::{
+    ChangeError as ChangeRefusal, EntryId, GroupId, HistoryId, Membership, NodeId, Restored,
+    SnapshotError,
+};
+use raft_storage::operations::last_member_leaves;
+use raft_storage::{Applier, Discarded, Storage, newest_membership};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -12,6 +16,8 @@ use crate::driver::snapshot_thread;
 use crate::error::{ChangeError, StartError};
 use crate::host::group_host::GroupHost;
 use crate::host::managed::guarded;
+use crate::host::monitoring::GroupInfo;
+use crate::host::survey::Introductions;
 use crate::lock::Mutex;
 use crate::telemetry::event_log::Event;
 
@@ -32,15 +38,18 @@ pub(super) struct Deletion {
     /// of the next replica at it.
     pub(super) refills: bool,
     pub(super) keeps_copy: bool,
+    /// If set, a replica that has begun another history than this one meanwhile stays.
+    #[expect(clippy::option_option, reason = "a log of version 0.1 has no history")]
+    pub(super) only: Option<Option<HistoryId>>,
 }
 
 impl Deletion {
-    pub(super) const PLAIN: Self = Self { refills: false, keeps_copy: false };
+    pub(super) const PLAIN: Self = Self { refills: false, keeps_copy: false, only: None };
 }
 
 impl GroupHost {
-    /// Leaves a group and deletes its data on this node. To end a group, call it on one member
-    /// after the other: the last one has nothing to leave.
+    /// Leaves a group and deletes its data on this node. On the last member it ends the group,
+    /// which [`delete_group`](Self::delete_group) does in one call.
     ///
     /// The group must run here. If another node removes this one from the group, that has the same
     /// effect. It cannot be created here again; [`Raft::add_member`] brings this node back.
@@ -66,7 +75,20 @@ impl GroupHost {
                 }
             }
         }
-        self.force_remove(id).await
+        self.halt(id, "it is being deleted").await;
+        let log = self.unblocked(move |host| host.stored(id)).await?;
+        let own =
+            newest_membership(&log, log.last.index).filter(|it| it.members().contains_key(&me));
+        let end = own.and_then(|it| last_member_leaves(id, it, log.last.index));
+        // A member that was down learns of the end only from the catalog.
+        if !self.catalog().learn(end.clone()).is_empty() {
+            self.unblocked(|host| host.registry().knowledge.save()).await?;
+        }
+        self.force_remove(id).await?;
+        if let Some(end) = end {
+            Introductions::new(self).exchange(&[end]).await;
+        }
+        Ok(())
     }
 
     /// Deletes the data of a group on this node, whether the group needs it or not: for a group
@@ -88,7 +110,7 @@ impl GroupHost {
     ///
     /// As `force_remove`. If there is no space for the copy, the replica only stops.
     pub async fn discard(&self, id: GroupId) -> Result<(), StartError> {
-        self.stop_and_delete(id, Deletion { refills: false, keeps_copy: true }).await
+        self.stop_and_delete(id, Deletion { keeps_copy: true, ..Deletion::PLAIN }).await
     }
 
     /// The copies that this node keeps for a day of the replicas that operations have discarded,
@@ -108,6 +130,12 @@ impl GroupHost {
     ) -> Result<(), StartError> {
         let deadline = Instant::now() + self.inner.settings.operation_timeout;
         loop {
+            let is_meant = |it: GroupInfo| {
+                it.history().is_none() || deletion.only.is_none_or(|only| only == it.history())
+            };
+            if !self.info(id).is_none_or(is_meant) {
+                return Err(StartError::AlreadyRunning { group: id });
+            }
             self.halt(id, "it is being deleted").await;
             match self.unblocked(move |host| host.delete(id, deletion)).await {
                 // Another deletion was first.
@@ -123,6 +151,10 @@ impl GroupHost {
         // The database goes first: after a crash the log is still there, and the deletion repeats.
         let deleted = guarded(|| {
             let log = self.stored(id)?;
+            let history = newest_membership(&log, log.last.index).and_then(Membership::history);
+            if deletion.only.zip(history).is_some_and(|(only, it)| only != Some(it.id())) {
+                return Err(StartError::AlreadyRunning { group: id });
+            }
             if deletion.keeps_copy {
                 self.keep_copy(id, &log)?;
             }

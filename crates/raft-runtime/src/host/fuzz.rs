@@ -26,8 +26,9 @@ pub fn fuzz_requests(input: &[u8]) {
         assert_eq!(Verdict::decode(&verdict.encode()), Some(verdict));
     }
     if let Ok(page) = Page::decode(bytes()) {
-        let again =
-            Page::encode(PageFormat::Second, page.incarnation, page.replicas.iter().cloned());
+        let format = if page.digest.is_some() { PageFormat::Second } else { PageFormat::First };
+        let node = (page.incarnation, page.digest.unwrap_or_default());
+        let again = Page::encode(format, node, page.replicas.iter().cloned());
         assert_eq!(Page::decode(again), Ok(Page { is_last: true, ..page }));
     }
     if let Ok(groups) = decode_groups(bytes()) {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use raft_core::{GroupId, NodeId, RaftConfig, Status};
+use raft_core::{EntryId, GroupId, Membership, NodeId, RaftConfig, Status};
 use raft_storage::Storage;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -113,8 +113,16 @@ pub(super) struct Inner {
 pub(super) enum Idle {
     /// It is on the disk, and has not run in this process.
     NotStarted,
-    /// It has no status if it could not start.
+    /// It has no status if it was stopped before it ran.
     Stopped { reason: String, status: Option<Box<Status>>, lacks_vote: bool },
+    /// It could not start. The rest is from its log, if that can be read.
+    Failed { reason: String, membership: Box<Membership>, last: EntryId },
+}
+
+impl Idle {
+    pub(super) const fn has_stopped(&self) -> bool {
+        !matches!(self, Self::NotStarted)
+    }
 }
 
 impl fmt::Debug for GroupHost {
@@ -189,6 +197,7 @@ impl GroupHost {
         let (sender, new_groups) = mpsc::unbounded_channel();
         host.registry().new_groups.get_or_init(|| sender);
         inner.runtime.spawn(host.clone().serve_new_groups(new_groups));
+        inner.runtime.spawn(host.clone().keep_catalog());
         spawn_host(move || {
             executor.run(async move {
                 // This thread holds the sender, so the groups keep running without any handle.

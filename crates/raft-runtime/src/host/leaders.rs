@@ -6,13 +6,12 @@ use std::future::Future;
 
 use bytes::Bytes;
 use raft_core::{GroupId, NodeId, Promotion};
+use raft_storage::operations::{Place, Planner, Step, Task};
 use tokio::task::JoinSet;
 
 use crate::error::ChangeError;
 use crate::handle::raft::Raft;
 use crate::host::group_host::GroupHost;
-use crate::host::plan::{Place, Planner, Task};
-use crate::host::requests::Step;
 use crate::host::survey::Introductions;
 
 /// Maximum number of groups that change at the same time.
@@ -30,7 +29,7 @@ impl GroupHost {
         let survey = Introductions::new(self).survey(&BTreeSet::new()).await;
         let place = Place { address: Bytes::new(), zone: None };
         let places = survey.disks.keys().map(|node| (*node, place.clone())).collect();
-        let plan = Planner { survey: &survey, places: &places, voters_max: None }.spread_leaders();
+        let plan = Planner::new(&survey, &places).spread_leaders();
         let moved = self.for_all(|me, group| {
             let task = plan.get(&group.group()).cloned();
             async move {

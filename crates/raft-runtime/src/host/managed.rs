@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_core::{EntryId, GroupId};
-use raft_storage::{LogState, Storage};
+use raft_storage::{LogState, Storage, newest_membership};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -79,6 +79,7 @@ impl Builder {
         if started.is_err() {
             host.shutdown().await;
         } else {
+            host.spread(Vec::new());
             let groups = host.counts().running;
             tracing::info!(groups, took = ?began.elapsed(), "the host has started");
         }
@@ -156,11 +157,12 @@ impl GroupHost {
                 tracing::error!(group = %id, %error, "the group cannot start");
             }
             self.inner.resources.events.record(id, &Event::Stopped { reason: reason.clone() });
-            self.inner
-                .idle
-                .lock()
-                .insert(id, Idle::Stopped { reason, status: None, lacks_vote: false });
+            let log = self.stored(id).unwrap_or_default();
+            let membership = newest_membership(&log, log.last.index).cloned().unwrap_or_default();
+            let failed = Idle::Failed { reason, membership: membership.into(), last: log.last };
+            self.inner.idle.lock().insert(id, failed);
             self.registry().remove(id);
+            self.review(id);
         })
     }
 

@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use raft_core::{EntryId, GroupId, Index, Membership, NodeId, Status, Term, Trouble};
+use raft_core::{
+    EntryId, GroupId, History, HistoryId, Index, Membership, NodeId, Status, Term, Trouble,
+};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
@@ -25,7 +27,7 @@ pub struct GroupInfo {
     pub state: GroupState,
     /// Its leader, if it runs and knows one.
     pub leader: Option<NodeId>,
-    /// Its members, as this node knew them last; empty if it has not run.
+    /// Its members, as this node knew them last; empty if it has not been started.
     pub membership: Membership,
     /// The last entry of its log on this node.
     pub last: EntryId,
@@ -86,6 +88,10 @@ impl GroupState {
 }
 
 impl GroupInfo {
+    pub(super) fn history(&self) -> Option<HistoryId> {
+        self.membership.history().map(History::id)
+    }
+
     fn new(id: GroupId, state: GroupState, status: Option<&Status>) -> Self {
         Self {
             id,
@@ -122,6 +128,11 @@ impl GroupInfo {
             Idle::Stopped { reason, status, lacks_vote } => Self {
                 lacks_vote: *lacks_vote,
                 ..Self::new(id, GroupState::Stopped { reason: reason.clone() }, status.as_deref())
+            },
+            Idle::Failed { reason, membership, last } => Self {
+                membership: Membership::clone(membership),
+                last: *last,
+                ..Self::new(id, GroupState::Stopped { reason: reason.clone() }, None)
             },
         }
     }
@@ -205,11 +216,17 @@ impl GroupHost {
         }
         for group in self.running() {
             // A group that is stopping is still in the registry.
-            if !matches!(idle.get(&group.group()), Some(Idle::Stopped { .. })) {
+            if !idle.get(&group.group()).is_some_and(Idle::has_stopped) {
                 all.insert(group.group(), GroupInfo::of_running(&group));
             }
         }
         all.into_values().collect()
+    }
+
+    /// One group of [`list`](Self::list), unless it starts.
+    pub(super) fn info(&self, id: GroupId) -> Option<GroupInfo> {
+        let idle = self.inner.idle.lock().get(&id).map(|it| GroupInfo::of_idle(id, it));
+        idle.or_else(|| self.raft(id).map(|it| GroupInfo::of_running(&it)))
     }
 
     /// Counts the groups of this node.
@@ -221,8 +238,7 @@ impl GroupHost {
             counts.led += usize::from(leader == Some(self.id()));
             counts.without_leader += usize::from(leader.is_none());
         }
-        let is_stopped = |idle: &&Idle| matches!(idle, Idle::Stopped { .. });
-        counts.stopped = self.inner.idle.lock().values().filter(is_stopped).count();
+        counts.stopped = self.inner.idle.lock().values().filter(|it| it.has_stopped()).count();
         counts
     }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raft_core::{EntryId, GroupId};
+use raft_storage::operations::{Fact, GroupFact};
 use raft_storage::{Applier, NewGroup, Split, SplitStep};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
@@ -143,7 +144,7 @@ impl GroupHost {
             (!idle.contains_key(&id)).then(|| self.reserve(id).ok()).flatten()
         };
         let Some(queue) = queue else { return Ok(()) };
-        self.unblocked(move |host| match guarded(|| host.write_first_state(new)) {
+        self.unblocked(move |host| match guarded(|| host.write_first_state(old, new)) {
             Ok(true) => {
                 tracing::info!(group = %old, new = %id, "a group was split off");
                 host.start_new_group(queue);
@@ -157,12 +158,14 @@ impl GroupHost {
         .await
     }
 
-    fn write_first_state(&self, new: NewGroup) -> Result<bool, StartError> {
+    fn write_first_state(&self, old: GroupId, new: NewGroup) -> Result<bool, StartError> {
         let (id, opened) = (new.split.new, &self.inner.resources.opened);
-        let stored = self.with_storage(move |it| it.restore(id))?.map_err(StartError::Storage)?;
-        if !new.split.is_due(opened.identity.peer, &stored) {
+        if !new.split.is_due(opened.identity.peer, &self.stored(id)?) {
             return Ok(false);
         }
+        let fact = Fact::of_split(old, new.id, &new.split);
+        self.record([fact.clone()])?;
+        self.spread(vec![fact]);
         let written = new.write(&opened.manager);
         let (_, first) = written.map_err(|error| StartError::Snapshot(error.to_string()))?;
         self.with_storage(move |storage| write(storage, &[(id, first)]))?.map(|()| true)
@@ -202,10 +205,20 @@ impl GroupHost {
             }
             if leads && may_end {
                 // The next round repeats a proposal that fails.
-                drop(group.submit(SplitStep::End(id).payload(), Instant::now(), false).await);
+                if group.submit(SplitStep::End(id).payload(), Instant::now(), false).await.is_ok() {
+                    self.try_split_again(group, split).await;
+                }
             }
             sleep(pause).await;
             pause = (2 * pause).min(settings.config.heartbeat_interval);
+        }
+    }
+
+    /// Finds out whether the consent of a state proves that it has the part, which a restore asks.
+    async fn try_split_again(&self, group: &Raft, split: &Split) {
+        let (new, at) = (split.new, split.at.clone());
+        if group.with_applier(move |it| it.check_split(new, &at).is_ok()).await == Ok(true) {
+            self.spread(vec![Fact::Group(group.group(), GroupFact::Repeatable(new))]);
         }
     }
 

@@ -7,18 +7,18 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use raft_core::{GroupId, HistoryId, NodeId, Promotion, StateMachine};
+use raft_core::{GroupId, NodeId, StateMachine};
 use raft_storage::Applier;
+use raft_storage::operations::{Cut, Place, Places, Plan, Planner, Step, Survey, Task};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::error::{OperationError, StartError};
+use crate::error::OperationError;
 use crate::host::create::checked_nodes;
 use crate::host::group_host::GroupHost;
-use crate::host::plan::{Place, Places, Plan, Planner, Task, unsettled};
-use crate::host::recovery::{ALL, Origin, highest, resume, stop_all};
-use crate::host::requests::{Cut, Request, Step, decode_failures};
-use crate::host::survey::{Introductions, Survey};
+use crate::host::requests::{Request, decode_failures};
+use crate::host::restore::Backup;
+use crate::host::survey::Introductions;
 use crate::node::open::random_u64;
 
 /// A node that may get replicas. A pair of id and address converts into one.
@@ -52,7 +52,7 @@ impl<A: Into<Bytes>> From<(u64, A)> for Node {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// The groups of the cluster; one for a split.
+    /// The groups of the cluster; one for a split or a deletion.
     pub groups: usize,
     /// The groups that are known to need a change. One may need several, one after the other.
     pub remaining: usize,
@@ -80,9 +80,10 @@ impl fmt::Display for Progress {
 
 /// An operation on all groups of a cluster, which runs when it is awaited.
 ///
-/// It can be called on any node that has a group or is given one that has. It has no time limit: it
-/// ends when it is done, and waits for nodes that do not answer. Dropping it stops it; calling it
-/// again, on any node, continues it. Run one operation at a time, apart from splits.
+/// It can be called on any node that knows the cluster or is given one that does. It has no time
+/// limit: it ends when it is done, and waits for members that do not answer. Dropping it stops it;
+/// calling it again, on any node, continues it. Two operations that contradict each other end with
+/// [`OperationError::Conflict`].
 #[must_use = "an operation does nothing until it is awaited"]
 pub struct Operation {
     host: GroupHost,
@@ -90,6 +91,8 @@ pub struct Operation {
     nodes: Option<Vec<Node>>,
     lost: BTreeSet<NodeId>,
     moves_max: usize,
+    keeps_copies: bool,
+    keeps_parts: bool,
     report: Box<dyn FnMut(&Progress) + Send>,
 }
 
@@ -102,13 +105,8 @@ enum Goal {
     Recover,
     Restore(GroupId, Backup),
     Split(Cut),
-}
-
-enum Backup {
-    Unwritten(Option<Box<Applier>>),
-    Written(HistoryId),
-    /// The backup could not take the place of the group, whose old replicas start again.
-    Failed(OperationError),
+    /// It has whether the end of the group is recorded.
+    Delete(GroupId, bool),
 }
 
 /// A rebalance asks for at most this multiple of the transfers that were needed at first. Groups
@@ -177,9 +175,10 @@ impl GroupHost {
     }
 
     /// Puts the state of `backup` in the place of a group, on these members, of which this node
-    /// must be one. **The present data of the group is deleted on all nodes**, if there is any. Its
-    /// sessions end. Until the operation ends, the group may have a single voter. If the state
-    /// machine of the group is in memory and cannot load the backup, the old replicas go on.
+    /// must be one. **The present data of the group is discarded on all nodes**, which keep
+    /// [copies](Self::discarded) for a day. Its sessions end. Until the operation ends, the group
+    /// may have a single voter. The old replicas go on if the backup has the part of a group that
+    /// was split off since, or if a state in memory cannot load it.
     ///
     /// A second call begins with the backup again, and so deletes what was written since. To finish
     /// a restore that was interrupted, or to start the old replicas if it had not begun, call
@@ -201,9 +200,25 @@ impl GroupHost {
         )
     }
 
+    /// Ends a group, and deletes its replicas on all nodes, which keep [copies](Self::discarded) for
+    /// a day. It waits only until the members that do not answer are no majority; those delete
+    /// their replicas when they are back. The id cannot be created again.
+    pub fn delete_group(&self, id: GroupId) -> Operation {
+        self.operation(Goal::Delete(id, false), None)
+    }
+
     fn operation(&self, goal: Goal, nodes: Option<Vec<Node>>) -> Operation {
         let (host, lost, report) = (self.clone(), BTreeSet::new(), Box::new(|_: &Progress| ()));
-        Operation { host, goal, nodes, lost, moves_max: 32, report }
+        Operation {
+            host,
+            goal,
+            nodes,
+            lost,
+            moves_max: 32,
+            keeps_copies: true,
+            keeps_parts: false,
+            report,
+        }
     }
 
     pub(super) fn is_serving(&self) -> bool {
@@ -224,6 +239,18 @@ impl Operation {
     /// Limits the groups that move at the same time. Default 32.
     pub fn moves_max(self, groups: usize) -> Self {
         Self { moves_max: groups.max(1), ..self }
+    }
+
+    /// Discards replicas without the [copies](GroupHost::discarded) that nodes keep for a day, for
+    /// disks that have no space for them.
+    pub fn without_copies(self) -> Self {
+        Self { keeps_copies: false, ..self }
+    }
+
+    /// Lets a restore take a backup that seems to have the part of a group which was split off.
+    /// **If it does have it, two groups serve the same keys.**
+    pub fn keeping_parts(self) -> Self {
+        Self { keeps_parts: true, ..self }
     }
 
     /// Names nodes that are gone, so that the operation does not wait for them. It cannot see a
@@ -249,7 +276,11 @@ impl Operation {
             let survey = nodes.survey(&self.lost).await;
             let (silent, took) = (self.silent(&survey, &places)?, began.elapsed());
             let plan = self.plan(&survey, &places, &silent).await?;
-            let groups = if matches!(self.goal, Goal::Split(_)) { 1 } else { survey.groups.len() };
+            let groups = if matches!(self.goal, Goal::Split(_) | Goal::Delete(..)) {
+                1
+            } else {
+                survey.groups.len()
+            };
             let is_transfer = |task: &Task| matches!(task, Task::Move(_, Step::Transfer(_)));
             let (remaining, moves_leaders) = (plan.len(), plan.values().any(is_transfer));
             let [stuck, disputed] = [Task::NoPlace, Task::Conflict].map(|kind| {
@@ -278,12 +309,27 @@ impl Operation {
                 (self.report)(reported.insert(progress));
             }
             if is_over {
+                self.pass_on_news(&mut nodes, &survey).await;
                 return self.goal.result(stuck, disputed);
             }
             // Surveys take at most a fifth of the time, however many groups there are.
             let settings = &self.host.inner.settings;
             let pause = (4 * took).min(settings.config.election_timeout_max);
             sleep(pause.max(settings.config.heartbeat_interval)).await;
+        }
+    }
+
+    /// Tells all nodes what the last survey has found, and that a drained node is gone.
+    async fn pass_on_news(&mut self, nodes: &mut Introductions, survey: &Survey) {
+        if let Goal::Drain(node) = self.goal
+            && !survey.members().contains(&node)
+        {
+            let mut catalog = self.host.catalog();
+            let gone = catalog.news_of(node, None);
+            catalog.learn(gone);
+        }
+        if self.host.catalog().digest() != survey.catalog.digest() {
+            nodes.exchange(&[]).await;
         }
     }
 
@@ -310,7 +356,8 @@ impl Operation {
             | Goal::Rebalance(_)
             | Goal::Recover
             | Goal::Restore(..)
-            | Goal::Split(_) => return Ok(places),
+            | Goal::Split(_)
+            | Goal::Delete(..) => return Ok(places),
         };
         Err(OperationError::Invalid(fault))
     }
@@ -318,8 +365,11 @@ impl Operation {
     /// The nodes whose answer is missing. Any of them may have a group that no other node shows.
     fn silent(&self, survey: &Survey, places: &Places) -> Result<Vec<NodeId>, OperationError> {
         let mut needed = survey.members();
-        // A split needs only a majority of its group.
-        if matches!(&self.goal, Goal::Split(cut) if survey.groups.contains_key(&cut.old)) {
+        // A split and a deletion need only a majority of their group.
+        let is_deletion = matches!(self.goal, Goal::Delete(..));
+        if is_deletion
+            || matches!(&self.goal, Goal::Split(cut) if survey.groups.contains_key(&cut.old))
+        {
             needed.clear();
         }
         needed.extend(places.keys().chain([&self.host.id()]));
@@ -328,8 +378,8 @@ impl Operation {
         }
         let is_silent = |node: &NodeId| !survey.answers(*node) && !self.lost.contains(node);
         let silent: Vec<NodeId> = needed.into_iter().filter(is_silent).collect();
-        if survey.groups.is_empty() && silent.is_empty() && !matches!(self.goal, Goal::Restore(..))
-        {
+        let needs_group = !is_deletion && !matches!(self.goal, Goal::Restore(..));
+        if survey.groups.is_empty() && silent.is_empty() && needs_group {
             let fault = "neither this node nor a given one has a group: call a node that has one";
             return Err(OperationError::Invalid(fault.into()));
         }
@@ -343,7 +393,7 @@ impl Operation {
         silent: &[NodeId],
     ) -> Result<Plan, OperationError> {
         let voters_max = self.host.inner.settings.config.healing.and_then(|it| it.voters_max);
-        let planner = Planner { survey, places, voters_max };
+        let planner = Planner { survey, places, voters_max, keeps_copies: self.keeps_copies };
         let mut plan = match &mut self.goal {
             Goal::Readmit(node) => planner.readmit(*node),
             Goal::UpdateAddress(node, address) => planner.update_address(*node, address),
@@ -360,16 +410,18 @@ impl Operation {
             Goal::Split(_) if !silent.is_empty() => return Ok(Plan::new()),
             Goal::Split(cut) => return self.host.plan_split(cut, survey).await,
             Goal::Restore(id, backup) => {
-                let task = backup.next_task(&self.host, *id, &planner, silent).await?;
+                let rules = (!silent.is_empty(), self.keeps_parts);
+                let task = backup.next_task(&self.host, *id, &planner, rules).await?;
                 task.map(|task| (*id, task)).into_iter().collect()
+            }
+            Goal::Delete(id, has_ended) => {
+                let is_silent = |node| !survey.answers(node) && !self.lost.contains(&node);
+                let task = self.host.plan_deletion(*id, has_ended, &planner, is_silent).await?;
+                return Ok(task.map(|task| (*id, task)).into_iter().collect());
             }
         };
         if !matches!(self.goal, Goal::Restore(..)) {
-            for (id, _) in survey.groups.iter().filter(|(_, group)| group.is_unknown()) {
-                let waits =
-                    || Task::Waits("it has no leader, and has not started on a node".into());
-                plan.entry(*id).or_insert_with(waits);
-            }
+            plan = planner.complete(plan);
         }
         // A picture that lacks a node could lead to needless moves, or to a recovery from a stale
         // replica.
@@ -425,55 +477,6 @@ impl Operation {
     }
 }
 
-impl Backup {
-    /// Plans the next step of a restore, and writes the backup once all replicas have stopped.
-    async fn next_task(
-        &mut self,
-        host: &GroupHost,
-        id: GroupId,
-        planner: &Planner<'_>,
-        silent: &[NodeId],
-    ) -> Result<Option<Task>, OperationError> {
-        let group = planner.survey.groups.get(&id).cloned().unwrap_or_default();
-        let state = match self {
-            Self::Written(history) => {
-                let task = resume(&group).or_else(|| planner.rejoin(&group, *history, ALL));
-                return Ok(task.or_else(|| unsettled(&group)));
-            }
-            Self::Failed(_) => return Ok(resume(&group)),
-            Self::Unwritten(state) => state,
-        };
-        if let Some(new) = group.splits_to {
-            return Err(OperationError::Invalid(StartError::Splits { group: id, new }.to_string()));
-        }
-        let waits = (!silent.is_empty()).then(|| Task::Steps(Vec::new()));
-        if let Some(task) = stop_all(&group).or(waits) {
-            return Ok(Some(task));
-        }
-        let state = state.take().expect("it is written once");
-        let member = |it: &Place| (it.address.clone(), Promotion::Automatic);
-        let members = planner.places.iter().map(|(node, it)| (*node, member(it))).collect();
-        let written =
-            host.begin_history(id, members, highest(&group), Origin::Backup, |_| Ok(*state));
-        *self = match written.await {
-            Ok(Ok(history)) => Self::Written(history),
-            Ok(Err(error)) => {
-                let reason = format!(
-                    "the backup has replaced its replica, which cannot start: {error}; restart the \
-                     group there, or force_remove it to keep the data of the other nodes, and then \
-                     call recover on one of those"
-                );
-                return Err(OperationError::Failed { node: host.id(), reason });
-            }
-            Err(error) => {
-                let reason = format!("the restore has failed: {error}");
-                Self::Failed(OperationError::Failed { node: host.id(), reason })
-            }
-        };
-        Ok(Some(Task::Waits("it begins".to_owned())))
-    }
-}
-
 impl Goal {
     /// The result of an operation that has nothing left to do but for these groups.
     fn result(self, stuck: Vec<GroupId>, disputed: Vec<GroupId>) -> Result<(), OperationError> {
@@ -497,6 +500,7 @@ impl Goal {
             Self::Recover => "recover",
             Self::Restore(..) => "restore",
             Self::Split(_) => "split",
+            Self::Delete(..) => "delete",
         }
     }
 }

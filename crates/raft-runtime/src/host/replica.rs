@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use raft_core::{EntryId, GroupId, StateMachine};
 use raft_storage::Applier;
+use raft_storage::operations::Standing;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -92,8 +93,16 @@ impl GroupBuilder {
         for new in new_groups {
             resources.registry.announce(id, new);
         }
-        if host.inner.is_stopping.load(Ordering::SeqCst) {
-            // The shutdown may have looked for running groups already.
+        let (membership, last) = (group.node.state().membership(), group.node.state().log().last());
+        let proof = membership.history().and_then(|it| host.catalog().proof_of(id, it.id()));
+        if let Some(proof) = proof {
+            drop(host.record([proof.clone()]));
+            host.spread(vec![proof]);
+        }
+        // The shutdown may have looked for running groups already.
+        if host.inner.is_stopping.load(Ordering::SeqCst)
+            || host.standing(id, membership, last.index) != Standing::Current
+        {
             raft.node.inputs.push(Input::Stop);
         }
         host.inner.runtime.spawn(host.clone().run_group(group, ended));
@@ -135,7 +144,12 @@ impl GroupHost {
         self.inner.totals.lock().add(&status);
         // A replica that has only waited leaves nothing to show, and may start again.
         if outcome.is_err() || status.last != EntryId::ZERO || !status.membership.is_empty() {
-            let reason = End::new(outcome.clone(), group.panic.as_deref()).reason;
+            let retired = self.standing(id, &status.membership, status.last.index).reason();
+            if let Some(reason) = &retired {
+                tracing::warn!(group = %id, "the replica stops: {reason}");
+            }
+            let reason =
+                retired.unwrap_or_else(|| End::new(outcome.clone(), group.panic.as_deref()).reason);
             let lacks_vote = lacks_vote(self.id(), &group.node.troubles());
             let stopped = Idle::Stopped { reason, status: Some(Box::new(status)), lacks_vote };
             self.inner.idle.lock().insert(id, stopped);
@@ -154,6 +168,8 @@ impl GroupHost {
                         tracing::warn!(group = %id, %error, "cannot delete a group that was left");
                     })
                 }));
+            } else {
+                self.review(id);
             }
         }));
     }
@@ -180,7 +196,7 @@ impl GroupHost {
         let status = group.map(|it| Box::new(it.metrics().status()));
         let lacks_vote = group.is_some_and(|it| lacks_vote(it.id(), &it.troubles()));
         let mut idle = self.inner.idle.lock();
-        if status.is_some() || !matches!(idle.get(&id), Some(Idle::Stopped { .. })) {
+        if status.is_some() || !idle.get(&id).is_some_and(Idle::has_stopped) {
             idle.insert(id, Idle::Stopped { reason: reason.to_owned(), status, lacks_vote });
         }
     }

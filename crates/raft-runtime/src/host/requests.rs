@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, decode_membership, encode_membership, put_varint};
-use raft_core::{
-    ChangeRequest, EntryId, GroupId, History, HistoryId, Incarnation, Index, Membership, NodeId,
-    Term,
-};
+use raft_core::{GroupId, HistoryId, Incarnation, Index, NodeId, Term};
+use raft_storage::operations::{Cut, Discard, Fact, Replica, Seen, Step, Survive};
 
 use crate::handle::change_codec::{
     FOR_HOST, decode_request, encode_request, put_bytes, put_id, take_id, take_node,
@@ -25,22 +23,22 @@ pub(super) enum Request {
     Claim(Cut),
     /// Asks the leader of the old group to begin a split.
     Split(Cut),
+    /// Asks the leader of the old group whether its state has dropped the part.
+    Verify(Cut),
+    /// Tells facts. Unless the catalog then has this digest, it asks for its facts from this one on.
+    Exchange {
+        digest: u64,
+        from: u64,
+        facts: Vec<Fact>,
+    },
 }
 
 /// Version 0.2 knows only the first format of a [`Page`], and ignores a request for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PageFormat {
     First,
-    /// Each replica ends with a second byte of flags.
+    /// It has the digest of the catalog, and each replica ends with a second byte of flags.
     Second,
-}
-
-/// A split, as its caller describes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Cut {
-    pub(super) old: GroupId,
-    pub(super) new: GroupId,
-    pub(super) at: Bytes,
 }
 
 /// The response to [`Request::Claim`] and [`Request::Split`].
@@ -81,70 +79,18 @@ pub(super) struct Create {
     pub(super) only_asks: bool,
 }
 
-/// What an operation wants of one replica. Each step can be repeated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    Change(ChangeRequest),
-    Transfer(NodeId),
-    /// Stop the replica, and keep its data.
-    Stop,
-    /// Start the replica again.
-    Start,
-    /// Continue the group alone, if the replica has stopped with this last entry. The new history
-    /// begins after `above`.
-    Survive {
-        last: EntryId,
-        above: EntryId,
-    },
-    /// Delete the replica, unless it has this history or an entry from `below` on.
-    Discard {
-        kept: HistoryId,
-        below: Index,
-        /// Whether the node gets the group again, so that the program has to keep its own data.
-        refills: bool,
-    },
-    /// Begin the group alone with the part that this group has set aside for it.
-    BeginFrom(GroupId),
-}
-
-/// A replica, as its node describes it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub(super) struct Replica {
-    pub(super) runs: bool,
-    pub(super) is_starting: bool,
-    /// Whether an operation has stopped it.
-    pub(super) is_suspended: bool,
-    /// Whether its log has not been read, so that term, last entry and membership are unknown.
-    pub(super) is_unread: bool,
-    pub(super) leads: bool,
-    /// Whether it knows that its membership is committed.
-    pub(super) is_settled: bool,
-    pub(super) term: Term,
-    pub(super) last: EntryId,
-    pub(super) membership: Membership,
-    /// Whether it has applied its log up to its membership, which a leader repeats in each term.
-    pub(super) is_current: bool,
-    /// The new group of a split that has not ended.
-    pub(super) splits_to: Option<GroupId>,
-    /// Whether this node has written that group, or never will.
-    pub(super) has_written: bool,
-    /// Whether it has lost entries or has another past, so that it counts in no quorum.
-    pub(super) lacks_vote: bool,
-    /// Whether its node knows a [`Step::Discard`] that refills, which version 0.2 does not.
-    pub(super) can_refill: bool,
-}
-
 /// The response to [`Request::List`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Page {
     pub(super) incarnation: Incarnation,
+    /// That of the catalog; `None` for version 0.2.
+    pub(super) digest: Option<u64>,
     pub(super) replicas: Vec<(GroupId, Replica)>,
     pub(super) is_last: bool,
 }
 
 /// A page ends after this size, well below the limit of a response.
-const PAGE_BYTES: usize = 512 << 10;
+pub(super) const PAGE_BYTES: usize = 512 << 10;
 
 type Decoded<T> = Result<T, CodecError>;
 
@@ -169,14 +115,17 @@ impl Request {
                 out.put_u8(3);
                 for (group, step) in steps {
                     put_varint(&mut out, group.get());
-                    step.put(&mut out);
+                    put_step(&mut out, step);
                 }
             }
-            Self::Claim(cut) | Self::Split(cut) => {
-                out.put_u8(if matches!(self, Self::Claim(_)) { 4 } else { 5 });
-                put_varint(&mut out, cut.old.get());
-                put_varint(&mut out, cut.new.get());
-                put_bytes(&mut out, &cut.at);
+            Self::Claim(cut) => put_cut(&mut out, 4, cut),
+            Self::Split(cut) => put_cut(&mut out, 5, cut),
+            Self::Verify(cut) => put_cut(&mut out, 6, cut),
+            Self::Exchange { digest, from, facts } => {
+                out.put_u8(7);
+                out.put_u64_le(*digest);
+                put_varint(&mut out, *from);
+                out.extend(Fact::encode_all(facts));
             }
         }
         out.freeze()
@@ -195,87 +144,113 @@ impl Request {
                 Ok(Self::Create(Create { groups, members, only_asks: kind == 1 }))
             }
             (FOR_HOST, 3) => {
-                rest(reader, |it| Ok((take_group(it)?, Step::take(it)?))).map(Self::Steps)
+                rest(reader, |it| Ok((take_group(it)?, take_step(it)?))).map(Self::Steps)
             }
-            (FOR_HOST, kind @ (4 | 5)) => {
-                let (old, new) = (take_group(&mut reader)?, take_group(&mut reader)?);
-                let cut = Cut { old, new, at: reader.bytes("place of the split")? };
-                Ok(if kind == 4 { Self::Claim(cut) } else { Self::Split(cut) })
+            (FOR_HOST, 4) => take_cut(reader).map(Self::Claim),
+            (FOR_HOST, 5) => take_cut(reader).map(Self::Split),
+            (FOR_HOST, 6) => take_cut(reader).map(Self::Verify),
+            (FOR_HOST, 7) => {
+                let (digest, from) = (reader.u64("digest")?, reader.varint("first fact")?);
+                Ok(Self::Exchange { digest, from, facts: Fact::decode_all(reader.into_rest())? })
             }
             (_, kind) => Err(CodecError::Invalid("kind", kind.into())),
         }
     }
 }
 
-impl Step {
-    fn put(&self, out: &mut BytesMut) {
-        match self {
-            Self::Change(request) => {
-                out.put_u8(0);
-                put_bytes(out, &encode_request(GroupId::ZERO, request, Duration::ZERO));
-            }
-            Self::Transfer(to) => {
-                out.put_u8(1);
-                put_varint(out, to.get());
-            }
-            Self::Stop => out.put_u8(2),
-            Self::Start => out.put_u8(5),
-            Self::Survive { last, above } => {
-                out.put_u8(3);
-                put_id(out, *last);
-                put_id(out, *above);
-            }
-            Self::Discard { kept, below, refills } => {
-                out.put_u8(if *refills { 7 } else { 4 });
-                out.put_u128_le(kept.get());
-                put_varint(out, below.get());
-            }
-            Self::BeginFrom(old) => {
-                out.put_u8(6);
-                put_varint(out, old.get());
+fn put_cut(out: &mut BytesMut, kind: u8, cut: &Cut) {
+    out.put_u8(kind);
+    put_varint(out, cut.old.get());
+    put_varint(out, cut.new.get());
+    put_bytes(out, &cut.at);
+}
+
+fn take_cut(mut reader: Reader) -> Decoded<Cut> {
+    let (old, new) = (take_group(&mut reader)?, take_group(&mut reader)?);
+    Ok(Cut { old, new, at: reader.bytes("place of the split")? })
+}
+
+fn put_step(out: &mut BytesMut, step: &Step) {
+    match step {
+        Step::Change(request) => {
+            out.put_u8(0);
+            put_bytes(out, &encode_request(GroupId::ZERO, request, Duration::ZERO));
+        }
+        Step::Transfer(to) => {
+            out.put_u8(1);
+            put_varint(out, to.get());
+        }
+        Step::Stop => out.put_u8(2),
+        Step::Start => out.put_u8(5),
+        Step::Survive(Survive { last, above, cuts, keeps_copy }) => {
+            let is_plain = cuts.is_empty() && *keeps_copy;
+            out.put_u8(if is_plain { 3 } else { 8 });
+            put_id(out, *last);
+            put_id(out, *above);
+            if !is_plain {
+                put_groups(out, cuts);
+                out.put_u8((*keeps_copy).into());
             }
         }
-    }
-
-    fn take(reader: &mut Reader) -> Decoded<Self> {
-        Ok(match reader.byte("step")? {
-            0 => Self::Change(decode_request(reader.bytes("change")?)?.1),
-            1 => Self::Transfer(take_node(reader)?),
-            2 => Self::Stop,
-            5 => Self::Start,
-            3 => Self::Survive { last: take_id(reader)?, above: take_id(reader)? },
-            kind @ (4 | 7) => Self::Discard {
-                refills: kind == 7,
-                kept: HistoryId::new(reader.u128("history")?),
-                below: Index::new(reader.varint("index")?),
-            },
-            6 => Self::BeginFrom(take_group(reader)?),
-            kind => return Err(CodecError::Invalid("step", kind.into())),
-        })
+        Step::Discard(Discard { kept, below, seen }) => {
+            out.put_u8(if seen.is_some() { 7 } else { 4 });
+            out.put_u128_le(kept.get());
+            put_varint(out, below.get());
+            if let Some(Seen { history, refills, keeps_copy }) = *seen {
+                out.put_u8(
+                    u8::from(refills)
+                        | u8::from(keeps_copy) << 1
+                        | u8::from(history.is_some()) << 2,
+                );
+                out.extend(history.into_iter().flat_map(|it| it.get().to_le_bytes()));
+            }
+        }
+        Step::BeginFrom(old) => {
+            out.put_u8(6);
+            put_varint(out, old.get());
+        }
     }
 }
 
-impl Replica {
-    pub(super) fn history(&self) -> Option<HistoryId> {
-        self.membership.history().map(History::id)
-    }
-
-    /// The first index of its history.
-    pub(super) fn since(&self) -> Option<Index> {
-        self.membership.history().map(|history| history.since().index)
-    }
+fn take_step(reader: &mut Reader) -> Decoded<Step> {
+    let history = |reader: &mut Reader| reader.u128("history").map(HistoryId::new);
+    let seen = |reader: &mut Reader| {
+        let flags = reader.byte("flags")?;
+        let history = (flags & 4 != 0).then(|| history(reader)).transpose()?;
+        Ok(Seen { history, refills: flags & 1 != 0, keeps_copy: flags & 2 != 0 })
+    };
+    Ok(match reader.byte("step")? {
+        0 => Step::Change(decode_request(reader.bytes("change")?)?.1),
+        1 => Step::Transfer(take_node(reader)?),
+        2 => Step::Stop,
+        5 => Step::Start,
+        kind @ (3 | 8) => Step::Survive(Survive {
+            last: take_id(reader)?,
+            above: take_id(reader)?,
+            cuts: if kind == 8 { take_groups(reader)? } else { Vec::new() },
+            keeps_copy: kind == 3 || reader.byte("copy")? != 0,
+        }),
+        kind @ (4 | 7) => Step::Discard(Discard {
+            kept: history(reader)?,
+            below: Index::new(reader.varint("index")?),
+            seen: (kind == 7).then(|| seen(reader)).transpose()?,
+        }),
+        6 => Step::BeginFrom(take_group(reader)?),
+        kind => return Err(CodecError::Invalid("step", kind.into())),
+    })
 }
 
 impl Page {
     /// Encodes as many of the replicas as fit.
     pub(super) fn encode(
         format: PageFormat,
-        incarnation: Incarnation,
+        (incarnation, digest): (Incarnation, u64),
         replicas: impl Iterator<Item = (GroupId, Replica)>,
     ) -> Bytes {
         let is_second = format == PageFormat::Second;
         let mut out = BytesMut::from(&[1 | u8::from(is_second) << 1][..]);
         out.put_u128_le(incarnation.get());
+        out.extend(digest.to_le_bytes().into_iter().filter(|_| is_second));
         for (group, it) in replicas {
             if out.len() > PAGE_BYTES {
                 out[0] &= !1;
@@ -300,7 +275,7 @@ impl Page {
                 put_varint(&mut out, new.get());
                 out.put_u8(it.has_written.into());
             }
-            out.extend(is_second.then_some(u8::from(it.lacks_vote) | u8::from(it.can_refill) << 1));
+            out.extend(is_second.then_some(u8::from(it.lacks_vote)));
         }
         out.freeze()
     }
@@ -310,6 +285,7 @@ impl Page {
         let kind = reader.byte("end")?;
         let [is_last, is_second] = [1, 2].map(|bit| kind & bit != 0);
         let incarnation = Incarnation::new(reader.u128("incarnation")?);
+        let digest = is_second.then(|| reader.u64("digest")).transpose()?;
         let replicas = rest(reader, |reader| {
             let (group, flags) = (take_group(reader)?, reader.byte("flags")?);
             let [runs, is_starting, leads, is_settled, is_suspended, is_unread] =
@@ -335,11 +311,11 @@ impl Page {
                     splits_to,
                     has_written,
                     lacks_vote: more & 1 != 0,
-                    can_refill: more & 2 != 0,
+                    has_catalog: is_second,
                 },
             ))
         })?;
-        Ok(Self { incarnation, replicas, is_last })
+        Ok(Self { incarnation, digest, replicas, is_last })
     }
 }
 
@@ -404,21 +380,30 @@ fn rest<T, C: FromIterator<T>>(
 
 #[cfg(test)]
 mod tests {
-    use raft_core::Change;
+    use raft_core::{Change, ChangeRequest, EntryId};
+    use raft_storage::operations::GroupFact;
 
     use super::*;
 
     #[test]
     fn requests_come_back_whole_and_no_part_of_one_causes_a_panic() {
         let (node, id) = (NodeId::new(3).unwrap(), EntryId::new(Term::new(2), Index::new(900)));
+        let kept = HistoryId::new(u128::MAX - 1);
+        let seen = Seen { history: Some(HistoryId::new(1)), refills: true, keeps_copy: false };
         let steps = [
             Step::Change(ChangeRequest::new([Change::Remove { node }]).with_expected(id)),
             Step::Transfer(node),
             Step::Stop,
             Step::Start,
-            Step::Survive { last: id, above: id },
-            Step::Discard { kept: HistoryId::new(u128::MAX - 1), below: id.index, refills: false },
-            Step::Discard { kept: HistoryId::new(1), below: id.index, refills: true },
+            Step::Survive(Survive { last: id, above: id, cuts: Vec::new(), keeps_copy: true }),
+            Step::Survive(Survive {
+                last: id,
+                above: id,
+                cuts: vec![GroupId::ZERO],
+                keeps_copy: false,
+            }),
+            Step::Discard(Discard { kept, below: id.index, seen: None }),
+            Step::Discard(Discard { kept, below: id.index, seen: Some(seen) }),
             Step::BeginFrom(GroupId::new(7)),
         ];
         let groups = vec![GroupId::ZERO, GroupId::new(u64::MAX)];
@@ -427,7 +412,13 @@ mod tests {
             Request::List(GroupId::new(300), PageFormat::First),
             Request::List(GroupId::new(300), PageFormat::Second),
             Request::Claim(cut.clone()),
+            Request::Verify(cut.clone()),
             Request::Split(cut),
+            Request::Exchange {
+                digest: 5,
+                from: 6,
+                facts: vec![Fact::Group(groups[1], GroupFact::Version(2))],
+            },
             Request::Create(Create {
                 groups,
                 members: [(node, "a".into())].into(),
@@ -448,21 +439,23 @@ mod tests {
         let replica = Replica {
             leads: true,
             lacks_vote: true,
+            has_catalog: true,
             splits_to: Some(GroupId::new(9)),
             ..Replica::default()
         };
         let page = |count| {
             let replicas = (0..count).map(|id| (GroupId::new(id), replica.clone()));
-            Page::decode(Page::encode(PageFormat::Second, Incarnation::new(7), replicas)).unwrap()
+            Page::decode(Page::encode(PageFormat::Second, (Incarnation::new(7), 8), replicas))
+                .unwrap()
         };
         assert_eq!((page(1).is_last, &page(1).replicas[0].1), (true, &replica));
         assert!(!page(200_000).is_last);
         let one = [(GroupId::ZERO, replica.clone())].into_iter();
-        let first = Page::encode(PageFormat::First, Incarnation::new(7), one);
+        let first = Page::encode(PageFormat::First, (Incarnation::new(7), 8), one);
         assert_eq!(first[0], 1, "version 0.2 compares the whole byte");
         assert_eq!(
             Page::decode(first).unwrap().replicas[0].1,
-            Replica { lacks_vote: false, ..replica }
+            Replica { lacks_vote: false, has_catalog: false, ..replica }
         );
     }
 }

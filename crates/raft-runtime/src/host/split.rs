@@ -4,45 +4,20 @@
 //! free id for one split for a while, so that two splits do not both find it free.
 
 use bytes::Bytes;
-use raft_core::{Checksum, GroupId, HistoryId, Membership, NodeId};
+use raft_core::{HistoryId, NodeId};
+use raft_storage::operations::{Cut, Plan, SplitPlan, Survey, Task};
 use raft_storage::{Split, SplitRefusal};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use crate::error::{OperationError, StartError, WriteError};
+use crate::error::{OperationError, WriteError};
 use crate::handle::raft::{Consistency, Raft};
 use crate::host::group_host::GroupHost;
-use crate::host::plan::{Plan, Task, unsettled};
-use crate::host::requests::{Cut, Request, Verdict};
-use crate::host::survey::Survey;
+use crate::host::requests::{Request, Verdict};
 use crate::node::open::random_u64;
-
-/// The place of a split is sent to all nodes and kept in snapshots, so it has to be short.
-const AT_BYTES_MAX: usize = 64 << 10;
 
 const NO_HISTORY: &str = "it has to record its history and its disks first: upgrade all members, \
     and remove the settings that allow a downgrade or let wiped disks vote";
-
-/// Whether a history may be that of a group which was split from this one.
-pub(super) fn is_split_from(history: HistoryId, old: GroupId) -> bool {
-    history.get() >> 96 == u128::from(Checksum::of(&old.get().to_le_bytes()).get())
-}
-
-impl Cut {
-    /// The upper half of the history of the new group, by which a repeated call recognises it.
-    fn mark(&self) -> u128 {
-        let old = Checksum::of(&self.old.get().to_le_bytes());
-        u128::from(old.get()) << 32 | u128::from(old.extend(&self.at).get())
-    }
-
-    fn has_begun(&self, membership: &Membership) -> bool {
-        membership.history().is_some_and(|history| history.id().get() >> 64 == self.mark())
-    }
-
-    fn taken(&self) -> String {
-        format!("{} is or was the id of another group: choose an id that was never used", self.new)
-    }
-}
 
 impl GroupHost {
     /// Takes the next step of a split. The plan is empty when the split is done.
@@ -51,38 +26,42 @@ impl GroupHost {
         cut: &Cut,
         survey: &Survey,
     ) -> Result<Plan, OperationError> {
-        let (Cut { old, new, at }, invalid) = (cut, |text| Err(OperationError::Invalid(text)));
-        if at.len() > AT_BYTES_MAX {
-            let bytes = at.len();
-            return invalid(format!(
-                "the place of a split has {bytes} bytes: use {AT_BYTES_MAX} at most"
-            ));
-        }
-        let Some(group) = survey.groups.get(old) else {
-            return invalid(format!("no node has the group {old}: name one of `GroupHost::list`"));
-        };
-        let source = survey.source_of(*new).map(|(id, _)| id);
-        let task = match survey.groups.get(new) {
-            _ if source.is_some_and(|id| id != *old) => return invalid(cut.taken()),
-            Some(it)
-                if it.membership.is_empty()
-                    && (source.is_some()
-                        || it.replicas.values().any(|it| it.runs || it.is_starting)) =>
-            {
-                Some(Task::Waits(format!("group {new} starts")))
+        let task = match cut.plan(survey).map_err(OperationError::Invalid)? {
+            SplitPlan::Waits(task) => Some(task),
+            SplitPlan::Ask(leader) => {
+                Some(Task::Waits(self.ask_to_split(cut, survey, leader).await?))
             }
-            Some(it) if !cut.has_begun(&it.membership) => return invalid(cut.taken()),
-            Some(it) if source.is_none() && it.leader.is_some() && group.leader.is_some() => None,
-            Some(_) => Some(Task::Waits(format!("group {new} has not begun"))),
-            None => match unsettled(group) {
-                None => {
-                    let leader = group.leader.expect("a settled group has a leader");
-                    Some(Task::Waits(self.ask_to_split(cut, survey, leader).await?))
+            SplitPlan::Verify(leader) => {
+                let answer =
+                    self.ask(leader, &Request::Verify(cut.clone()), self.step_time_max()).await;
+                match answer.map(|it| Verdict::decode(&it)) {
+                    Some(Some(Verdict::Never(reason))) => {
+                        return Err(OperationError::Invalid(reason));
+                    }
+                    // Version 0.2 cannot tell.
+                    Some(Some(Verdict::Yes) | None) => None,
+                    Some(Some(Verdict::Later(reason))) => Some(Task::Waits(reason)),
+                    Some(Some(Verdict::Absent)) | None => {
+                        Some(Task::Waits(format!("{leader} does not answer")))
+                    }
                 }
-                waits => waits,
-            },
+            }
+            SplitPlan::Done => None,
         };
-        Ok(task.map(|task| (*old, task)).into_iter().collect())
+        Ok(task.map(|task| (cut.old, task)).into_iter().collect())
+    }
+
+    pub(super) async fn serve_verify(&self, cut: Cut) -> Verdict {
+        let Some(group) = self.raft(cut.old) else { return Verdict::Absent };
+        let agrees = async {
+            group.barrier(Consistency::Linearizable).await?;
+            group.with_applier(move |it| it.check_split(cut.new, &cut.at).map(|()| cut)).await
+        };
+        match agrees.await {
+            Ok(Ok(cut)) => Verdict::Never(cut.has_part_again()),
+            Ok(Err(_)) => Verdict::Yes,
+            Err(error) => Verdict::Later(error.to_string()),
+        }
     }
 
     /// Claims the id and asks the leader to split. Returns the reason that the progress shows.
@@ -133,13 +112,11 @@ impl GroupHost {
         asking.join_all().await.into_iter().flatten().filter_map(agreed).collect()
     }
 
-    /// Unlike `ask`, this does not lead to `serve_split`, whose future would contain itself.
     async fn ask_for_claim(&self, node: NodeId, cut: Cut) -> Option<Bytes> {
         if node == self.id() {
             return Some(self.serve_claim(&cut).await.encode());
         }
-        let asked = self.inner.resources.transport.request(node, Request::Claim(cut).encode());
-        timeout(self.step_time_max() / 2, asked).await.ok()?.ok()
+        self.ask_other(node, &Request::Claim(cut), self.step_time_max() / 2).await
     }
 
     pub(super) async fn serve_claim(&self, cut: &Cut) -> Verdict {
@@ -147,10 +124,7 @@ impl GroupHost {
         if !self.inner.splits.lock().claim(cut.old, new, until) {
             return Verdict::Later(format!("a split of another group has claimed the id {new}"));
         }
-        let read = move |host: &Self| {
-            host.with_storage(move |it| it.restore(new))?.map_err(StartError::Storage)
-        };
-        match self.unblocked(read).await {
+        match self.unblocked(move |host| host.stored(new)).await {
             Err(error) => Verdict::Later(error.to_string()),
             Ok(stored) if stored.is_blank() && !self.registry().contains(new) => Verdict::Yes,
             // The next survey shows whose group it is.

@@ -5,21 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::{GroupId, History, HistoryId, Index, Membership, NodeId};
+use raft_core::{GroupId, NodeId};
 use raft_net::RequestHandler;
+use raft_storage::newest_membership;
+use raft_storage::operations::{Discard, Replica, Step};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::error::StartError;
 use crate::handle::change_codec::FOR_HOST;
 use crate::handle::membership::leader_requests;
 use crate::host::deletion::Deletion;
 use crate::host::group_host::{GroupHost, Inner};
 use crate::host::monitoring::{GroupInfo, GroupState};
 use crate::host::new_group::Pending;
-use crate::host::requests::{
-    Page, Replica, Request, Step, Verdict, encode_failures, encode_groups,
-};
+use crate::host::requests::{Page, Request, Verdict, encode_failures, encode_groups};
 
 const SUSPENDED: &str = "`recover` or `restore_group` has stopped it; `recover` starts it again";
 
@@ -52,6 +51,16 @@ impl GroupHost {
         if to == self.id() {
             return timeout(limit, self.serve(request.clone())).await.ok();
         }
+        self.ask_other(to, request, limit).await
+    }
+
+    /// Unlike `ask`, this does not lead to `serve`, whose future would contain itself.
+    pub(super) async fn ask_other(
+        &self,
+        to: NodeId,
+        request: &Request,
+        limit: Duration,
+    ) -> Option<Bytes> {
         let asked = self.inner.resources.transport.request(to, request.encode());
         timeout(limit, asked).await.ok()?.ok()
     }
@@ -73,9 +82,10 @@ impl GroupHost {
                 let pending = self.inner.splits.lock().pending.clone();
                 let groups = self.list().into_iter().filter(|group| group.id >= from);
                 let disk = self.inner.resources.opened.identity.peer.incarnation;
+                let digest = self.catalog().digest();
                 Page::encode(
                     format,
-                    disk,
+                    (disk, digest),
                     groups.map(|it| (it.id, self.describe(pending.get(&it.id).copied(), it))),
                 )
             }
@@ -89,6 +99,10 @@ impl GroupHost {
             }
             Request::Claim(cut) => self.serve_claim(&cut).await.encode(),
             Request::Split(cut) => self.serve_split(cut).await.encode(),
+            Request::Verify(cut) => self.serve_verify(cut).await.encode(),
+            Request::Exchange { digest, from, facts } => {
+                self.serve_exchange(digest, from, facts).await
+            }
             Request::Steps(steps) => encode_failures(&self.take_steps(steps).await),
         }
     }
@@ -96,7 +110,7 @@ impl GroupHost {
     fn describe(&self, split: Option<Pending>, group: GroupInfo) -> Replica {
         Replica {
             lacks_vote: group.lacks_vote,
-            can_refill: true,
+            has_catalog: true,
             runs: group.state.runs(),
             is_starting: matches!(group.state, GroupState::Starting | GroupState::NotStarted),
             leads: group.leader == Some(self.id()),
@@ -138,51 +152,25 @@ impl GroupHost {
                 Ok(())
             }
             Step::Start => self.restart(id).await.map(drop).map_err(|it| it.to_string()),
-            Step::Survive { last, above } => {
-                self.survive(id, last, above).await.map_err(|it| it.to_string())
-            }
+            Step::Survive(step) => self.survive(id, step).await,
             Step::BeginFrom(old) => self.begin_from(old, id).await,
-            Step::Discard { kept, below, refills } => {
-                self.discard_unless(id, kept, below, refills).await
-            }
+            Step::Discard(step) => self.take_discard(id, step).await,
         }
     }
 
-    /// The disk decides, because the survey may be outdated, and shows nothing of a replica that
-    /// could not start.
-    async fn discard_unless(
-        &self,
-        id: GroupId,
-        kept: HistoryId,
-        below: Index,
-        refills: bool,
-    ) -> Result<(), String> {
-        let read = move |host: &Self| {
-            host.with_storage(move |it| it.restore(id))?.map_err(StartError::Storage)
-        };
-        let stored = self.unblocked(read).await.map_err(|error| error.to_string())?;
-        let covered = stored.snapshot.as_ref().map(|it| &it.membership);
-        let history = stored.memberships.last().or(covered).and_then(Membership::history);
-        let me = self.id();
-        if history.map(History::id) == Some(kept) {
-            return self
-                .raft(id)
-                .map(drop)
-                .ok_or_else(|| format!("it has stopped on {me}: restart it"));
+    /// The disk decides, because the survey may be outdated.
+    async fn take_discard(&self, id: GroupId, step: Discard) -> Result<(), String> {
+        let log = self.unblocked(move |host| host.stored(id)).await.map_err(|it| it.to_string())?;
+        let membership = newest_membership(&log, log.last.index).cloned().unwrap_or_default();
+        let group = self.raft(id);
+        let stored =
+            Replica { runs: group.is_some(), last: log.last, membership, ..Replica::default() };
+        if !step.is_due(self.id(), &stored, group.is_some_and(|it| it.leader().is_some()))? {
+            return Ok(());
         }
-        // Only a restore, which sets no limit, is meant to end a history that works.
-        if below.get() < u64::MAX && self.raft(id).is_some_and(|it| it.leader().is_some()) {
-            return Err(format!(
-                "{me} has another history, which has a leader: choose one of them"
-            ));
-        }
-        if stored.last.index >= below {
-            return Err(format!(
-                "{me} has entries that the group lacks: save them, and force_remove it"
-            ));
-        }
-        self.stop_and_delete(id, Deletion { refills, keeps_copy: true })
-            .await
-            .map_err(|error| error.to_string())
+        let (refills, keeps_copy) =
+            step.seen.map_or((false, true), |it| (it.refills, it.keeps_copy));
+        let deletion = Deletion { refills, keeps_copy, only: Some(stored.history()) };
+        self.stop_and_delete(id, deletion).await.map_err(|error| error.to_string())
     }
 }

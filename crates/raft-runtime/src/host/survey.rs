@@ -1,16 +1,22 @@
-//! Asks all nodes of a cluster for their replicas, and makes one picture of the answers.
+//! Asks all nodes of a cluster for their replicas and their catalogs.
 //!
-//! No node has a list of the others. A survey begins with the nodes that it is given, and continues
-//! with the members of each group that it finds.
+//! A survey begins with the nodes that it is given, and continues with the members of each group
+//! that it finds, and then with the other nodes of the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raft_core::{GroupId, HistoryId, Incarnation, Membership, NodeId};
+use raft_core::{GroupId, Membership, NodeId};
+use raft_storage::operations::{Fact, Survey};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::host::group_host::GroupHost;
-use crate::host::requests::{Page, PageFormat, Replica, Request};
+use crate::host::requests::{Page, PageFormat, Request};
+
+/// A node that no group needs, and that has let a request time out, is left out for this many
+/// election timeouts.
+const QUIET_TIMEOUTS: u32 = 10;
 
 /// Where a group runs.
 #[derive(Clone, Debug)]
@@ -23,9 +29,9 @@ pub struct Placement {
 }
 
 impl GroupHost {
-    /// Finds the groups of the cluster, by asking the members of this node's groups, and theirs in
-    /// turn. It leaves out groups whose members are all silent, and finds nothing on a node without
-    /// a group. Each node lists all its groups for it, so keep the result until a request fails.
+    /// Finds the groups of the cluster, by asking all nodes that this one has heard of. It leaves
+    /// out groups whose members are all silent. Each node lists all its groups for it, so keep the
+    /// result until a request fails.
     pub async fn placements(&self) -> BTreeMap<GroupId, Placement> {
         let groups = Introductions::new(self).survey(&BTreeSet::new()).await.groups.into_iter();
         let known = groups.filter(|(_, group)| !group.membership.is_empty());
@@ -35,102 +41,83 @@ impl GroupHost {
     }
 }
 
-/// The groups of a cluster at about one moment.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Survey {
-    /// The nodes that have answered, with their disks.
-    pub(super) disks: BTreeMap<NodeId, Incarnation>,
-    pub(super) groups: BTreeMap<GroupId, Group>,
-}
-
-#[derive(Clone, Debug, Default)]
-pub(super) struct Group {
-    /// The membership of the leader, or else the newest one, in the latest history.
-    pub(super) membership: Membership,
-    pub(super) leader: Option<NodeId>,
-    /// Whether the leader has committed this membership, it is not joint, and no split is pending.
-    pub(super) is_settled: bool,
-    /// The new group of a split that has not ended, as the leader says, or else any replica.
-    pub(super) splits_to: Option<GroupId>,
-    pub(super) replicas: BTreeMap<NodeId, Replica>,
-}
-
-impl Group {
-    pub(super) fn new(replicas: BTreeMap<NodeId, Replica>) -> Self {
-        // A replica that was away during a restore has an earlier history, and maybe a later term.
-        let latest = replicas.values().max_by_key(|it| (it.since(), it.leads, it.membership.id()));
-        let own = || {
-            replicas.iter().filter(|(_, it)| latest.is_some_and(|l| it.history() == l.history()))
-        };
-        let newest = own().map(|(_, it)| &it.membership);
-        let newest = newest.max_by_key(|it| (it.id(), !it.is_empty())).cloned().unwrap_or_default();
-        // A leader that is cut off may not know yet that it was deposed.
-        let term = newest.id().term;
-        let leaders = own().filter(|(_, it)| it.leads && it.term >= term);
-        let leader = leaders.max_by_key(|(_, replica)| replica.term);
-        let any = || own().find_map(|(_, it)| it.splits_to);
-        let splits_to = leader.map_or_else(any, |(_, it)| it.splits_to);
-        Self {
-            splits_to,
-            membership: leader.map_or(newest, |(_, it)| it.membership.clone()),
-            leader: leader.map(|(node, _)| *node),
-            is_settled: leader.is_some_and(|(_, it)| it.is_settled && !it.membership.is_joint())
-                && splits_to.is_none(),
-            replicas,
-        }
-    }
-
-    /// Whether a replica that has not started may know later members than the others.
-    pub(super) fn is_unknown(&self) -> bool {
-        self.leader.is_none() && self.replicas.values().any(|replica| replica.is_unread)
-    }
-}
-
-/// Whether a history has a leader, or a quorum that runs.
-pub(super) fn can_work(replicas: &BTreeMap<NodeId, Replica>, history: Option<HistoryId>) -> bool {
-    let is_own = |it: &&Replica| it.history() == history && !it.membership.is_empty();
-    let counts = |node| replicas.get(&node).filter(is_own).is_some_and(|it| it.runs);
-    let mut own = replicas.values().filter(is_own);
-    let newest = own.clone().max_by_key(|it| it.membership.id());
-    own.any(|it| it.leads) || newest.is_some_and(|it| it.membership.has_quorum(counts))
-}
-
-impl Survey {
-    pub(super) fn answers(&self, node: NodeId) -> bool {
-        self.disks.contains_key(&node)
-    }
-
-    /// The group whose pending split creates this one.
-    pub(super) fn source_of(&self, new: GroupId) -> Option<(GroupId, &Group)> {
-        self.groups.iter().find(|(_, it)| it.splits_to == Some(new)).map(|(id, it)| (*id, it))
-    }
-
-    /// The members of all groups.
-    pub(super) fn members(&self) -> BTreeSet<NodeId> {
-        self.groups.values().flat_map(|it| it.membership.members().keys()).copied().collect()
-    }
-}
-
 /// The nodes that the transport is to know while an operation runs.
 pub(super) struct Introductions {
     host: GroupHost,
+    /// The nodes that were given, and the members of groups.
     nodes: BTreeMap<NodeId, Bytes>,
+    /// All that was passed to the transport.
+    introduced: BTreeMap<NodeId, Bytes>,
 }
 
 impl Introductions {
     pub(super) fn new(host: &GroupHost) -> Self {
-        Self { host: host.clone(), nodes: BTreeMap::new() }
+        Self { host: host.clone(), nodes: BTreeMap::new(), introduced: BTreeMap::new() }
     }
 
     /// Adds a node unless it is known. With `is_new`, the address counts more than that of groups.
     pub(super) fn add(&mut self, node: NodeId, address: &Bytes, is_new: bool) {
-        if self.nodes.contains_key(&node) {
-            return;
+        if !self.nodes.contains_key(&node) {
+            self.introduce(node, address, is_new);
+            self.nodes.insert(node, address.clone());
         }
-        self.nodes.insert(node, address.clone());
+    }
+
+    /// Makes a node of the catalog reachable, unless it has an address already.
+    pub(super) fn add_known(&mut self, node: NodeId, address: &Bytes) {
+        if !self.nodes.contains_key(&node) && !self.host.registry().peers.lock().is_member(node) {
+            self.introduce(node, address, false);
+        }
+    }
+
+    fn introduce(&mut self, node: NodeId, address: &Bytes, is_new: bool) {
         let mut peers = self.host.registry().peers.lock();
+        if let Some(earlier) = self.introduced.insert(node, address.clone()) {
+            peers.withdraw(node, &earlier);
+        }
         peers.introduce(node, address, is_new);
         peers.pass_to(&*self.host.inner.resources.transport);
+    }
+
+    /// The other nodes of the catalog, which are reachable from now on.
+    fn known(&mut self) -> Vec<NodeId> {
+        self.host.note_peers();
+        let mut known: Vec<_> =
+            self.host.catalog().nodes().map(|it| (it.0, it.1.clone())).collect();
+        known.retain(|(node, _)| *node != self.host.id());
+        for (node, address) in &known {
+            self.add_known(*node, address);
+        }
+        known.into_iter().map(|(node, _)| node).collect()
+    }
+
+    /// Exchanges catalogs with the given nodes and all known ones. Returns the other nodes, each
+    /// with whether it has answered.
+    pub(super) async fn exchange(&mut self, news: &[Fact]) -> BTreeMap<NodeId, bool> {
+        let (mut answers, mut asking) = (BTreeMap::new(), JoinSet::new());
+        loop {
+            for node in self.known().into_iter().chain(self.nodes.keys().copied()) {
+                if node != self.host.id() && !answers.contains_key(&node) {
+                    answers.insert(node, false);
+                    let (host, news) = (self.host.clone(), news.to_vec());
+                    asking.spawn(async move { (node, host.call(node, &news).await.is_some()) });
+                }
+            }
+            if asking.is_empty() {
+                return answers;
+            }
+            while let Some(answer) = asking.join_next().await {
+                answers.extend(answer.ok());
+            }
+        }
+    }
+
+    /// The facts that give these nodes the addresses at which they were asked.
+    pub(super) fn addresses(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<Fact> {
+        let catalog = self.host.catalog();
+        nodes
+            .filter_map(|node| catalog.news_of(node, Some(self.nodes.get(&node)?.clone())))
+            .collect()
     }
 
     /// Asks all nodes but the `lost` ones.
@@ -140,7 +127,12 @@ impl Introductions {
         loop {
             for node in self.nodes.keys().copied().chain([self.host.id()]) {
                 if asked.insert(node) {
-                    asking.spawn(list(self.host.clone(), node));
+                    asking.spawn(self.host.clone().list_at(node, true));
+                }
+            }
+            if asking.is_empty() {
+                for node in self.known().into_iter().filter(|node| asked.insert(*node)) {
+                    asking.spawn(self.host.clone().list_at(node, false));
                 }
             }
             let Some(answer) = asking.join_next().await else { break };
@@ -153,29 +145,57 @@ impl Introductions {
                 groups.entry(id).or_default().insert(node, replica);
             }
         }
-        let groups = groups.into_iter().map(|(id, replicas)| (id, Group::new(replicas)));
-        Survey { disks, groups: groups.collect() }
+        let catalog = self.host.catalog().clone();
+        let survey = Survey::new(disks, groups, catalog);
+        let members = survey.members().into_iter().filter(|node| survey.answers(*node));
+        let news = self.addresses(members);
+        self.host.catalog().learn(news);
+        survey
     }
 }
 
 impl Drop for Introductions {
     fn drop(&mut self) {
         let mut peers = self.host.registry().peers.lock();
-        self.nodes.iter().for_each(|(node, address)| peers.withdraw(*node, address));
+        self.introduced.iter().for_each(|(node, address)| peers.withdraw(*node, address));
         peers.pass_to(&*self.host.inner.resources.transport);
     }
 }
 
-/// All replicas of a node.
-async fn list(host: GroupHost, node: NodeId) -> Option<(NodeId, Page)> {
-    let mut all = Page::default();
-    while !all.is_last {
-        let from = all.replicas.last().map_or(Some(0), |(id, _)| id.get().checked_add(1))?;
-        let request = Request::List(GroupId::new(from), PageFormat::Second);
-        let page = Page::decode(host.ask(node, &request, host.step_time_max()).await?).ok()?;
-        (all.incarnation, all.is_last) =
-            (page.incarnation, page.is_last || page.replicas.is_empty());
-        all.replicas.extend(page.replicas);
+impl GroupHost {
+    /// Exchanges catalogs with a node that may be gone for good, and must not delay each call.
+    async fn call(&self, node: NodeId, news: &[Fact]) -> Option<()> {
+        let (began, unit) = (Instant::now(), self.inner.settings.config.election_timeout_max);
+        let peer = self.registry().knowledge.peer(node);
+        let is_quiet = peer.try_lock().is_ok_and(|it| it.quiet_until > Some(began));
+        if is_quiet && !news.iter().any(Fact::is_urgent) {
+            return None;
+        }
+        let answer = self.exchange(node, news).await;
+        if answer.is_none() && began.elapsed() >= unit {
+            peer.lock().await.quiet_until = Some(began + QUIET_TIMEOUTS * unit);
+        }
+        answer
     }
-    Some((node, all))
+
+    /// All replicas of a node. The catalog of this one has its facts afterwards.
+    async fn list_at(self, node: NodeId, is_needed: bool) -> Option<(NodeId, Page)> {
+        if !is_needed {
+            self.call(node, &[]).await?;
+        }
+        let mut all = Page::default();
+        while !all.is_last {
+            let from = all.replicas.last().map_or(Some(0), |(id, _)| id.get().checked_add(1))?;
+            let request = Request::List(GroupId::new(from), PageFormat::Second);
+            let page = Page::decode(self.ask(node, &request, self.step_time_max()).await?).ok()?;
+            (all.incarnation, all.digest) = (page.incarnation, page.digest);
+            all.is_last = page.is_last || page.replicas.is_empty();
+            all.replicas.extend(page.replicas);
+        }
+        let digest = self.catalog().digest();
+        if node != self.id() && all.digest.is_some_and(|it| it != digest) {
+            self.exchange(node, &[]).await?;
+        }
+        Some((node, all))
+    }
 }

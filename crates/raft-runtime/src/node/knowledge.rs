@@ -30,6 +30,8 @@ pub(crate) struct PeerProgram {
     pub(crate) is_current: Option<bool>,
     /// It has not answered, and is not asked for that again before this time.
     pub(crate) silent_until: Option<Instant>,
+    /// It has let an exchange of catalogs time out, and is left out of those until this time.
+    pub(crate) quiet_until: Option<Instant>,
     /// The states of this node whose types it shares.
     pub(crate) same_types: BTreeSet<TypeId>,
 }

@@ -47,10 +47,9 @@ pub(crate) fn open_storage(
     let manager = storage.snapshots().map_err(|error| StartError::Snapshot(error.to_string()))?;
     let manager = Arc::new(manager.with_compression(compression));
     let copies = Arc::new(Copies::new(Arc::clone(&manager), Clock::since_1970));
-    if let Err(error) = copies.expire() {
-        tracing::warn!(%error, "cannot delete the old copies of discarded replicas");
-    }
-    Ok(Opened { identity, manager, copies, clock: Clock::start() })
+    let opened = Opened { identity, manager, copies, clock: Clock::start() };
+    opened.expire_copies();
+    Ok(opened)
 }
 
 /// Reads the log of a group. Damaged entries are fetched from other members later.

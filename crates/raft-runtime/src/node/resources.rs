@@ -44,6 +44,14 @@ pub(crate) struct Opened {
     pub(crate) clock: Clock,
 }
 
+impl Opened {
+    pub(crate) fn expire_copies(&self) {
+        if let Err(error) = self.copies.expire() {
+            tracing::warn!(%error, "cannot delete the old copies of discarded replicas");
+        }
+    }
+}
+
 /// A group that was read from the disk.
 pub(crate) struct Recovered {
     pub(crate) applier: Applier,

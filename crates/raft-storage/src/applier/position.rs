@@ -17,7 +17,7 @@ use super::{Applier, framed_alone};
 use crate::Copies;
 
 /// The membership that is in force at an index of a log, from its snapshot on.
-pub(crate) fn newest_membership(log: &Restored, at: Index) -> Option<&Membership> {
+pub fn newest_membership(log: &Restored, at: Index) -> Option<&Membership> {
     let covered = log.snapshot.iter().map(|it| &it.membership);
     covered.chain(&log.memberships).filter(|it| it.id().index <= at).max_by_key(|it| it.id().index)
 }

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
-use raft_core::{EntryId, GroupId, HistoryId, Index, NodeId};
+use raft_core::{EntryId, GroupId, History, HistoryId, Index, Membership, NodeId};
+
+use crate::Split;
 
 /// Something that has happened in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +97,27 @@ pub enum Standing {
     },
 }
 
+impl Standing {
+    /// Why a replica does not run, with the remedy.
+    pub fn reason(self) -> Option<String> {
+        let keep = "`discard` keeps a copy of it for a day, which `restore_group` can take";
+        Some(match self {
+            Self::Current => return None,
+            Self::Replaced { by, has_more: false } => {
+                format!("history {by} has replaced it, and `recover` discards it")
+            }
+            Self::Replaced { by, has_more: true } => {
+                format!("history {by} has replaced it, and lacks its last entries: {keep}")
+            }
+            Self::Orphan { old } => format!(
+                "it was split from group {old}, which was restored or recovered since and may \
+                 serve the same keys: {keep}"
+            ),
+            Self::Ended { .. } => "its group has ended".to_owned(),
+        })
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     nodes: BTreeMap<NodeId, (u64, Option<Bytes>)>,
@@ -106,6 +129,16 @@ pub struct Catalog {
 }
 
 impl Fact {
+    /// The fact that a node stores before it writes the group that this entry has split off.
+    pub fn of_split(old: GroupId, id: EntryId, split: &Split) -> Self {
+        let history = split.membership.history().map(History::id);
+        let (new, new_history, at) = (split.new, split.history, split.at.clone());
+        Self::Group(
+            old,
+            GroupFact::Split(Box::new(SplitFact { history, id, new, new_history, at })),
+        )
+    }
+
     pub(super) fn checksum(&self) -> u64 {
         // Sums of plain CRCs of similar facts would cancel out.
         let crc = checksum(CrcAlgorithm::Crc64Nvme, &Self::encode_all([self]));
@@ -191,6 +224,17 @@ impl Catalog {
         self.nodes.iter().filter_map(|(node, (_, address))| Some((*node, address.as_ref()?)))
     }
 
+    pub fn has_node(&self, node: NodeId) -> bool {
+        self.nodes.contains_key(&node)
+    }
+
+    /// The groups of which some replica may be retired.
+    pub fn groups_with_retirements(&self) -> impl Iterator<Item = GroupId> {
+        let retires = |it: &GroupFact| matches!(it, GroupFact::Begun(_) | GroupFact::Ended { .. });
+        let direct = self.groups.iter().filter(move |(_, all)| all.iter().any(retires));
+        direct.flat_map(|(id, _)| self.splits(*id).into_iter().map(|it| it.new).chain([*id]))
+    }
+
     /// The fact that a node has this address now, or none; `None` if that is known.
     pub fn news_of(&self, node: NodeId, address: Option<Bytes>) -> Option<Fact> {
         let known = self.nodes.get(&node);
@@ -219,6 +263,16 @@ impl Catalog {
         all
     }
 
+    /// The splits of a history that a log with this last entry lacks.
+    pub fn missed_splits(
+        &self,
+        group: GroupId,
+        history: Option<HistoryId>,
+        last: EntryId,
+    ) -> impl Iterator<Item = &SplitFact> {
+        self.splits(group).into_iter().filter(move |it| it.history == history && it.id > last)
+    }
+
     /// The replacements in a group that have taken effect, or those that have not.
     fn replacements(&self, group: GroupId, has_begun: bool) -> impl Iterator<Item = &Replacement> {
         let facts = self.of(group);
@@ -241,8 +295,20 @@ impl Catalog {
         facts.iter().any(|it| matches!(it, GroupFact::Ended { .. })) && !facts.iter().any(goes_on)
     }
 
-    /// The standing of a replica that knows its members, by its history and its last index.
-    pub fn standing(&self, group: GroupId, history: Option<HistoryId>, last: Index) -> Standing {
+    /// The standing of a replica, by its membership and its last index.
+    pub fn standing_of(&self, group: GroupId, membership: &Membership, last: Index) -> Standing {
+        if membership.is_empty() {
+            return Standing::Current;
+        }
+        self.standing(group, membership.history().map(History::id), last)
+    }
+
+    pub(super) fn standing(
+        &self,
+        group: GroupId,
+        history: Option<HistoryId>,
+        last: Index,
+    ) -> Standing {
         let ends = self.of(group).iter().filter_map(|it| {
             let GroupFact::Ended { history: ended, upto, keeps_copy } = it else { return None };
             // A first member may never have got an entry.

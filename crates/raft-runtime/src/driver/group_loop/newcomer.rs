@@ -1,7 +1,8 @@
 //! A replica that has committed nothing yet takes entries only from a leader with its types and
 //! its backup. Later, its disk knows the types, and fingerprints are compared.
 
-use std::collections::BTreeMap;
+use std::any::TypeId;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raft_core::{Body, FatalError, History, Index, Message, NodeId, RaftNode, Time, Trouble};
@@ -67,7 +68,7 @@ impl GroupLoop {
         match newcomer.peers.get_mut(&from) {
             Some(Peer::Differs(_)) => {}
             Some(Peer::Asked(held)) if leads => {
-                held.extend((held.len() < HELD_MAX).then_some(message))
+                held.extend((held.len() < HELD_MAX).then_some(message));
             }
             None if leads => {
                 let raft = Raft::new(Arc::clone(&self.running), self.busy_wait_max);
@@ -98,7 +99,9 @@ impl GroupLoop {
             Likeness::Unknown => {}
             Likeness::Same => {
                 newcomer.peers.insert(peer, Peer::Same);
-                held.into_iter().for_each(|message| self.node.handle_message(now, message));
+                for message in held {
+self.node.handle_message(now, message);
+}
             }
             Likeness::Differs(reason) if self.node.state().membership().is_empty() => {
                 let text = format!("this node cannot join {peer}: {reason}");
@@ -119,7 +122,7 @@ impl Raft {
     }
 
     /// Whether a peer that shares these types need not be asked.
-    fn is_alike(&self, same_types: &std::collections::BTreeSet<std::any::TypeId>) -> bool {
+    fn is_alike(&self, same_types: &BTreeSet<TypeId>) -> bool {
         self.first_fingerprint().is_none()
             && self.node.types.is_none_or(|it| same_types.contains(&(it.id)()))
     }

@@ -4,6 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use raft_core::{Entry, Splittable};
 
+use raft_core::Term;
+
 use super::*;
 use crate::Applier;
 

@@ -10,21 +10,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raft_core::{Change, ChangeRequest, GroupId, History, NodeId, Promotion};
 
-use crate::host::requests::{Replica, Step};
-use crate::host::survey::{Group, Survey};
+use super::{Group, Replica, Step, Survey};
 
 /// The nodes that may get replicas.
-pub(super) type Places = BTreeMap<NodeId, Place>;
+pub type Places = BTreeMap<NodeId, Place>;
 
 #[derive(Clone, Debug)]
-pub(super) struct Place {
-    pub(super) address: Bytes,
-    pub(super) zone: Option<String>,
+pub struct Place {
+    pub address: Bytes,
+    pub zone: Option<String>,
 }
 
 /// What is left to do for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Task {
+pub enum Task {
     /// These nodes have to take these steps.
     Steps(Vec<(NodeId, Step)>),
     /// The leader has to take this step, which copies the group or interrupts it. So only a few
@@ -39,19 +38,39 @@ pub(super) enum Task {
     Conflict,
 }
 
-pub(super) type Plan = BTreeMap<GroupId, Task>;
+pub type Plan = BTreeMap<GroupId, Task>;
 
-pub(super) struct Planner<'a> {
-    pub(super) survey: &'a Survey,
-    pub(super) places: &'a Places,
+pub struct Planner<'a> {
+    pub survey: &'a Survey,
+    pub places: &'a Places,
     /// Learners beyond this number of voters stay spares.
-    pub(super) voters_max: Option<usize>,
+    pub voters_max: Option<usize>,
+    /// Whether nodes keep a copy of what they discard.
+    pub keeps_copies: bool,
 }
 
 /// A number for each node.
 type Loads = BTreeMap<NodeId, usize>;
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
+    pub const fn new(survey: &'a Survey, places: &'a Places) -> Self {
+        Self { survey, places, voters_max: None, keeps_copies: true }
+    }
+
+    /// Adds the groups that no operation on all of them can pass over.
+    pub fn complete(&self, mut plan: Plan) -> Plan {
+        for (id, group) in &self.survey.groups {
+            if group.is_forked() {
+                plan.insert(*id, Task::Conflict);
+            } else if group.is_unknown() {
+                let waits =
+                    || Task::Waits("it has no leader, and has not started on a node".into());
+                plan.entry(*id).or_insert_with(waits);
+            }
+        }
+        plan
+    }
+
     /// Plans for each group that has this node.
     fn for_member(&self, node: NodeId, mut plan: impl FnMut(&Group) -> Option<Task>) -> Plan {
         let task = |(id, group): (&GroupId, &Group)| {
@@ -68,7 +87,7 @@ impl Planner<'_> {
         self.survey.groups.iter().filter_map(task).collect()
     }
 
-    pub(super) fn readmit(&self, node: NodeId) -> Plan {
+    pub fn readmit(&self, node: NodeId) -> Plan {
         self.for_member(node, |group| {
             let promotion = group.membership.promotion(node);
             if !self.is_wiped(group, node) {
@@ -87,14 +106,14 @@ impl Planner<'_> {
         })
     }
 
-    pub(super) fn update_address(&self, node: NodeId, address: &Bytes) -> Plan {
+    pub fn update_address(&self, node: NodeId, address: &Bytes) -> Plan {
         self.for_member(node, |group| {
             let change = Change::UpdateAddress { node, address: address.clone() };
             (group.membership.members()[&node].address != address).then(|| now(group, change))
         })
     }
 
-    pub(super) fn drain(&self, node: NodeId) -> Plan {
+    pub fn drain(&self, node: NodeId) -> Plan {
         let mut loads = self.loads();
         loads.remove(&node);
         self.for_member(node, |group| {
@@ -111,7 +130,7 @@ impl Planner<'_> {
     }
 
     /// Spreads the replicas over zones first, and then over nodes.
-    pub(super) fn spread_replicas(&self) -> Plan {
+    pub fn spread_replicas(&self) -> Plan {
         let groups = &self.survey.groups;
         let under_way = |(id, group)| Some((id, self.move_under_way(group, None)?));
         let mut plan: Plan =
@@ -161,7 +180,7 @@ impl Planner<'_> {
     }
 
     /// Spreads the leaders over the nodes.
-    pub(super) fn spread_leaders(&self) -> Plan {
+    pub fn spread_leaders(&self) -> Plan {
         let mut led: Loads = self.places.keys().map(|node| (*node, 0)).collect();
         for leader in self.survey.groups.values().filter_map(|group| group.leader) {
             led.entry(leader).and_modify(|count| *count += 1);
@@ -274,9 +293,9 @@ pub(super) fn unsettled(group: &Group) -> Option<Task> {
 /// Why a learner has not been promoted.
 pub(super) fn lag(group: &Group, node: NodeId) -> String {
     let history = group.membership.history().map(History::id);
-    match group.replicas.get(&node) {
+    match group.replicas.get(&node).or_else(|| group.retired.get(&node).map(|it| &it.0)) {
         Some(replica) if replica.history().is_some_and(|it| Some(it) != history) => {
-            format!("{node} has another history of it: save that if it counts, and force_remove it")
+            format!("{node} has another history of it: call `recover`, or `discard` it there")
         }
         Some(replica) if replica.runs => format!("{node} catches up"),
         Some(_) | None => format!("it does not run on {node}, where `list` has the reason"),

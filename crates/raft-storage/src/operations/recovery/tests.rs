@@ -1,10 +1,10 @@
 //! Plans a recovery for every survey of three nodes, before and after n1 has begun a new history.
 
-use raft_core::{Incarnation, Term};
+use bytes::Bytes;
+use raft_core::{Incarnation, Member, Membership, Term};
 
 use super::*;
-use crate::host::plan::Places;
-use crate::host::survey::Survey;
+use crate::operations::{Catalog, Places, Survey};
 
 const OLD: HistoryId = HistoryId::new(1);
 const NEW: HistoryId = HistoryId::new(2);
@@ -62,9 +62,8 @@ fn steps() -> Vec<(BTreeMap<NodeId, Replica>, NodeId, Step)> {
             }
         }
         let survey =
-            Survey { disks, groups: [(GroupId::ZERO, Group::new(replicas.clone()))].into() };
-        let mut plan =
-            Planner { survey: &survey, places: &Places::new(), voters_max: None }.recover();
+            Survey::new(disks, [(GroupId::ZERO, replicas.clone())].into(), Catalog::default());
+        let mut plan = Planner::new(&survey, &Places::new()).recover();
         if let Some(Task::Steps(steps)) = plan.remove(&GroupId::ZERO) {
             all.extend(steps.into_iter().map(|(node, step)| (replicas.clone(), node, step)));
         }
@@ -76,7 +75,7 @@ fn steps() -> Vec<(BTreeMap<NodeId, Replica>, NodeId, Step)> {
 fn a_replica_is_deleted_only_if_a_later_history_has_a_leader_and_begins_above_its_log() {
     let mut checked = 0;
     for (replicas, node, step) in steps() {
-        let Step::Discard { kept, below, .. } = step else { continue };
+        let Step::Discard(Discard { kept, below, .. }) = step else { continue };
         let (leader, deleted) = (&replicas[&nodes()[0]], &replicas[&node]);
         assert_eq!((kept, below), (NEW, SINCE.index), "{replicas:?}");
         assert!(leader.leads && leader.history() == Some(NEW), "{replicas:?}");
@@ -90,7 +89,7 @@ fn a_replica_is_deleted_only_if_a_later_history_has_a_leader_and_begins_above_it
 fn the_most_complete_log_survives_after_all_replicas_were_read_and_have_stopped() {
     let mut checked = 0;
     for (replicas, node, step) in steps() {
-        let Step::Survive { last, above } = step else { continue };
+        let Step::Survive(Survive { last, above, .. }) = step else { continue };
         let survivor = (replicas[&node].history(), last);
         for replica in replicas.values() {
             assert!(!replica.runs && !replica.is_unread, "{replicas:?}");
@@ -105,7 +104,7 @@ fn the_most_complete_log_survives_after_all_replicas_were_read_and_have_stopped(
 #[test]
 fn a_group_whose_latest_history_has_a_quorum_is_not_stopped() {
     let mut steps = steps();
-    steps.retain(|(.., step)| matches!(step, Step::Stop | Step::Survive { .. }));
+    steps.retain(|(.., step)| matches!(step, Step::Stop | Step::Survive(_)));
     assert!(!steps.is_empty());
     for (replicas, ..) in steps {
         let latest = replicas.values().max_by_key(|replica| replica.history()).unwrap();

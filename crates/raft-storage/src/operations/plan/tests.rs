@@ -36,6 +36,7 @@ impl Cluster {
         let survey = Survey {
             disks: places.keys().map(|node| (*node, Incarnation::new(1))).collect(),
             groups: (0..groups).map(|id| (GroupId::new(id), first.clone())).collect(),
+            ..Survey::default()
         };
         Self { survey, places, moves: 0 }
     }
@@ -44,7 +45,7 @@ impl Cluster {
     fn run(&mut self, plan: impl Fn(&Planner<'_>) -> Plan) -> Plan {
         loop {
             let (survey, places) = (&self.survey, &self.places);
-            let plan = plan(&Planner { survey, places, voters_max: None });
+            let plan = plan(&Planner::new(survey, places));
             let before = self.moves;
             for (id, task) in plan.iter().filter(|(_, task)| **task != Task::NoPlace).take(8) {
                 self.take(*id, task);

@@ -1,0 +1,100 @@
+//! The stages of the two operations that end histories at a caller's word: restore and deletion.
+
+use raft_core::{GroupId, HistoryId, NodeId};
+use raft_storage::Applier;
+use raft_storage::operations::{BeforeRestore, Beginning, Planner, Task, resume};
+
+use crate::error::{OperationError, StartError};
+use crate::host::group_host::GroupHost;
+use crate::host::recovery::Origin;
+
+pub(super) enum Backup {
+    Unwritten(Option<Box<Applier>>),
+    Written(HistoryId),
+    /// The backup could not take the place of the group, whose old replicas start again.
+    Failed(OperationError),
+}
+
+impl Backup {
+    /// Plans the next step of a restore, and writes the backup once all replicas have stopped.
+    pub(super) async fn next_task(
+        &mut self,
+        host: &GroupHost,
+        id: GroupId,
+        planner: &Planner<'_>,
+        (has_silent, keeps_parts): (bool, bool),
+    ) -> Result<Option<Task>, OperationError> {
+        let state = match self {
+            Self::Written(history) => return Ok(planner.after_restore(id, *history)),
+            Self::Failed(_) => return Ok(planner.survey.groups.get(&id).and_then(resume)),
+            Self::Unwritten(state) => state,
+        };
+        let (beginning, splits) = match planner.before_restore(id, has_silent) {
+            BeforeRestore::Splits(new) => {
+                return Err(OperationError::Invalid(
+                    StartError::Splits { group: id, new }.to_string(),
+                ));
+            }
+            BeforeRestore::Waits(task) => return Ok(Some(task)),
+            BeforeRestore::Begins(beginning, splits) => (beginning, splits),
+        };
+        let mut state = *state.take().expect("it is written once");
+        let checked = move |_: &GroupHost, beginning: &mut Beginning| {
+            let parts = beginning.compare_parts(&splits, |it| {
+                !keeps_parts && state.check_split(it.new, &it.at).is_ok()
+            });
+            parts.map(|()| state).map_err(|new| StartError::HasPart { group: id, new })
+        };
+        *self = match host.begin_history(id, beginning, Origin::Backup, checked).await {
+            Ok(Ok(history)) => Self::Written(history),
+            Ok(Err(error)) => {
+                let reason = format!(
+                    "the backup has replaced its replica, which cannot start: {error}; restart the \
+                     group there, or force_remove it to keep the data of the other nodes, and then \
+                     call recover on one of those"
+                );
+                return Err(OperationError::Failed { node: host.id(), reason });
+            }
+            Err(error @ StartError::HasPart { .. }) => {
+                Self::Failed(OperationError::Invalid(error.to_string()))
+            }
+            Err(error) => {
+                let reason = format!("the restore has failed: {error}");
+                Self::Failed(OperationError::Failed { node: host.id(), reason })
+            }
+        };
+        Ok(Some(Task::Waits("it begins".to_owned())))
+    }
+}
+
+impl GroupHost {
+    /// Plans the next step of a deletion, and records the end of the group first.
+    pub(super) async fn plan_deletion(
+        &self,
+        id: GroupId,
+        has_ended: &mut bool,
+        planner: &Planner<'_>,
+        is_silent: impl Fn(NodeId) -> bool,
+    ) -> Result<Option<Task>, OperationError> {
+        if *has_ended {
+            return Ok(planner.delete(id));
+        }
+        let facts = match planner.endings(id, is_silent) {
+            Ok(facts) => facts,
+            Err(task) => return Ok(Some(task)),
+        };
+        if facts.is_empty() && !planner.survey.catalog.has_ended(id) {
+            return Err(OperationError::Invalid(format!(
+                "no node that answers has the group {id}: name one of `placements`, or start its \
+                 members"
+            )));
+        }
+        let failed = |error: StartError| OperationError::Failed {
+            node: self.id(),
+            reason: error.to_string(),
+        };
+        self.learn(facts).await.map_err(failed)?;
+        *has_ended = true;
+        Ok(Some(Task::Waits("it ends".to_owned())))
+    }
+}

@@ -1,0 +1,206 @@
+//! What a node writes when it begins a history, and the plans of a restore and of a deletion.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raft_core::{
+    EntryId, GroupId, History, HistoryId, Index, Member, Membership, NodeId, Peer, Promotion, Term,
+};
+
+use super::plan::unsettled;
+use super::recovery::{highest, resume, stop_all};
+use super::{
+    ALL, Catalog, Fact, GroupFact, Place, Planner, Replacement, SplitFact, Standing, Survive, Task,
+};
+
+const TERM_GAP_MAX: u64 = 10_000;
+
+/// A history that a node is about to begin.
+#[derive(Clone, Debug)]
+pub struct Beginning {
+    /// Its members, and when each of them is promoted.
+    members: BTreeMap<NodeId, (Bytes, Promotion)>,
+    /// It begins after this entry.
+    above: EntryId,
+    /// The histories that it replaces, each with its highest index.
+    replaces: BTreeMap<Option<HistoryId>, Index>,
+    splits_upto: EntryId,
+    parts: Vec<(GroupId, bool)>,
+    pub keeps_copy: bool,
+}
+
+impl Beginning {
+    /// The history that continues one with these members on the node `me`.
+    pub fn of_survivor(
+        (id, me): (GroupId, NodeId),
+        (old, history): (&Membership, Option<HistoryId>),
+        step: &Survive,
+        catalog: &Catalog,
+    ) -> Self {
+        let member = |(node, member): (&NodeId, &Member)| {
+            let promotion = match old.promotion(*node) {
+                _ if old.voters().contains(node) => Promotion::Automatic,
+                // The voter that it was to replace stays.
+                Promotion::Replaces(_) if *node != me => return None,
+                Promotion::Automatic | Promotion::Replaces(_) => Promotion::Automatic,
+                Promotion::Manual => Promotion::Manual,
+            };
+            Some((*node, (member.address.clone(), promotion)))
+        };
+        let missed = catalog.missed_splits(id, history, step.last);
+        Self {
+            members: old.members().iter().filter_map(member).collect(),
+            above: step.above,
+            replaces: [(history, step.above.index)].into(),
+            splits_upto: step.last,
+            parts: missed.map(|it| (it.new, !step.cuts.contains(&it.new))).collect(),
+            keeps_copy: step.keeps_copy,
+        }
+    }
+
+    /// Whether the operation has seen the history that its node has now.
+    pub fn knows(&self, history: Option<HistoryId>) -> bool {
+        history.is_none() || self.replaces.contains_key(&history)
+    }
+
+    /// Notes which parts of the splits a backup `has`. Fails with the first group that would serve
+    /// the same keys.
+    pub fn compare_parts(
+        &mut self,
+        splits: &[(SplitFact, bool)],
+        mut has: impl FnMut(&SplitFact) -> bool,
+    ) -> Result<(), GroupId> {
+        for (split, is_there) in splits {
+            if has(split) {
+                let part = self.parts.iter_mut().find(|it| it.0 == split.new);
+                part.filter(|_| !is_there).ok_or(split.new)?.1 = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// The facts that a node stores before it writes the history `by`.
+    pub fn facts(&self, id: GroupId, by: HistoryId) -> impl Iterator<Item = Fact> {
+        self.replaces.iter().map(move |(old, upto)| {
+            let (splits_upto, parts) = (self.splits_upto, self.parts.clone());
+            let it = Replacement { old: *old, by, upto: *upto, splits_upto, parts };
+            Fact::Group(id, GroupFact::Replaces(Box::new(it)))
+        })
+    }
+
+    /// The first membership, on a node that has `used` terms and indexes up to these.
+    pub fn membership(&self, me: Peer, used: EntryId, random: u64) -> Option<Membership> {
+        // A state on disk that was away may hold any entry of the old history. With a random term,
+        // the new one has no entry of that id.
+        let term = Term::new(used.term.max(self.above.term).get() + 1 + random % TERM_GAP_MAX);
+        let first = EntryId::new(term, used.index.max(self.above.index).next());
+        let learners =
+            self.members.iter().filter(|(node, it)| **node != me.node && it.1 != Promotion::Manual);
+        let promotions = learners.map(|(node, (_, promotion))| (*node, *promotion)).collect();
+        let members = self.members.iter().map(|(node, (address, _))| {
+            let incarnation = (*node == me.node).then_some(me.incarnation);
+            (*node, Member { address: address.clone(), incarnation })
+        });
+        Membership::from_parts(first, members.collect(), [me.node].into(), [].into())?
+            .with_plans(promotions, BTreeMap::new())
+    }
+}
+
+/// What a restore does next, until its backup is written.
+#[derive(Debug)]
+pub enum BeforeRestore {
+    /// The group holds the part of this one.
+    Splits(GroupId),
+    Waits(Task),
+    /// With the splits whose parts the backup may have, and whether their groups are there.
+    Begins(Beginning, Vec<(SplitFact, bool)>),
+}
+
+impl Planner<'_> {
+    pub fn before_restore(&self, id: GroupId, has_silent: bool) -> BeforeRestore {
+        let (group, catalog) =
+            (self.survey.groups.get(&id).cloned().unwrap_or_default(), &self.survey.catalog);
+        if let Some(new) = group.splits_to {
+            return BeforeRestore::Splits(new);
+        }
+        if let Some(task) = stop_all(&group).or_else(|| has_silent.then(|| Task::Steps(Vec::new())))
+        {
+            return BeforeRestore::Waits(task);
+        }
+        let mut replaces = BTreeMap::new();
+        for (_, it) in group.all().filter(|(_, it)| !it.membership.is_empty()) {
+            let upto: &mut Index = replaces.entry(it.history()).or_default();
+            *upto = it.last.index.max(*upto);
+        }
+        let member =
+            |(node, it): (&NodeId, &Place)| (*node, (it.address.clone(), Promotion::Automatic));
+        let splits = catalog.splits(id);
+        let beginning = Beginning {
+            members: self.places.iter().map(member).collect(),
+            above: highest(&group),
+            replaces,
+            splits_upto: EntryId::ZERO,
+            parts: splits.iter().map(|it| (it.new, false)).collect(),
+            keeps_copy: self.keeps_copies,
+        };
+        let tells = |it: &&SplitFact| !catalog.of(id).contains(&GroupFact::Repeatable(it.new));
+        let splits = splits.into_iter().filter(tells).map(|it| (it.clone(), self.is_there(it.new)));
+        BeforeRestore::Begins(beginning, splits.collect())
+    }
+
+    /// The task of a restore that has begun this history.
+    pub fn after_restore(&self, id: GroupId, history: HistoryId) -> Option<Task> {
+        let group = self.survey.groups.get(&id).cloned().unwrap_or_default();
+        let is_current =
+            self.survey.catalog.standing(id, Some(history), Index::ZERO) == Standing::Current;
+        let own = group.membership.history().filter(|it| it.id() == history);
+        let Some(own) = own.filter(|_| is_current && group.others().next().is_none()) else {
+            return Some(Task::Conflict);
+        };
+        resume(&group).or_else(|| self.rejoin(&group, own, true)).or_else(|| unsettled(&group))
+    }
+
+    /// The facts that end all histories of a group that the nodes have, or why that has to wait.
+    pub fn endings(
+        &self,
+        id: GroupId,
+        is_silent: impl Fn(NodeId) -> bool,
+    ) -> Result<Vec<Fact>, Task> {
+        let Some(group) = self.survey.groups.get(&id) else { return Ok(Vec::new()) };
+        if let Some(new) = group.splits_to.or_else(|| self.survey.source_of(id).map(|_| id)) {
+            return Err(Task::Waits(format!("the split to group {new} has not ended")));
+        }
+        // A quorum that does not hear of the end would go on.
+        if !group.membership.is_empty() && group.membership.has_quorum(is_silent) {
+            return Err(Task::Waits("most of its members do not answer".to_owned()));
+        }
+        if group.replicas.values().any(|it| it.is_starting) {
+            return Err(Task::Waits("it starts".to_owned()));
+        }
+        let known = group.all().filter(|(_, it)| !it.membership.is_empty());
+        let ended =
+            |history| GroupFact::Ended { history, upto: ALL, keeps_copy: self.keeps_copies };
+        Ok(known.map(|(_, it)| Fact::Group(id, ended(it.history()))).collect())
+    }
+
+    /// Discards the replicas of a group whose end is recorded.
+    pub fn delete(&self, id: GroupId) -> Option<Task> {
+        let group = self.survey.groups.get(&id)?;
+        if !group.membership.is_empty() {
+            return Some(Task::Conflict);
+        }
+        // A leader would start the replicas again.
+        let steps = group.all().map(|(node, it)| (*node, self.discard(group, *node, it, ALL)));
+        stop_all(group).or_else(|| Some(Task::Steps(steps.collect())))
+    }
+}
+
+/// The fact that the last member of a group stores before it deletes its replica. A group that
+/// never had another member needs none.
+pub fn last_member_leaves(id: GroupId, membership: &Membership, last: Index) -> Option<Fact> {
+    let history = membership.history();
+    let is_first = membership.last_change() <= history.map(History::since).unwrap_or_default();
+    let ended =
+        GroupFact::Ended { history: history.map(History::id), upto: last, keeps_copy: true };
+    (membership.members().len() == 1 && !is_first).then_some(Fact::Group(id, ended))
+}

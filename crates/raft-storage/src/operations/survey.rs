@@ -1,0 +1,175 @@
+//! One picture of the groups of a cluster, made of the answers of its nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raft_core::{
+    EntryId, GroupId, History, HistoryId, Incarnation, Index, Membership, NodeId, Term,
+};
+
+use super::{Catalog, Standing};
+
+/// A replica, as its node describes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+pub struct Replica {
+    pub runs: bool,
+    pub is_starting: bool,
+    /// Whether an operation has stopped it.
+    pub is_suspended: bool,
+    /// Whether its log has not been read, so that its term is unknown, and on version 0.2
+    /// its last entry and its membership.
+    pub is_unread: bool,
+    pub leads: bool,
+    /// Whether it knows that its membership is committed.
+    pub is_settled: bool,
+    pub term: Term,
+    pub last: EntryId,
+    pub membership: Membership,
+    /// Whether it has applied its log up to its membership, which a leader repeats in each term.
+    pub is_current: bool,
+    /// The new group of a split that has not ended.
+    pub splits_to: Option<GroupId>,
+    /// Whether this node has written that group, or never will.
+    pub has_written: bool,
+    /// Whether it has lost entries or has another past, so that it counts in no quorum.
+    pub lacks_vote: bool,
+    /// Whether its node has a catalog and knows all steps, which version 0.2 does not.
+    pub has_catalog: bool,
+}
+
+impl Replica {
+    pub fn history(&self) -> Option<HistoryId> {
+        self.membership.history().map(History::id)
+    }
+
+    /// The first index of its history.
+    pub fn since(&self) -> Option<Index> {
+        self.membership.history().map(|history| history.since().index)
+    }
+}
+
+/// The groups of a cluster at about one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// The nodes that have answered, with their disks.
+    pub disks: BTreeMap<NodeId, Incarnation>,
+    pub groups: BTreeMap<GroupId, Group>,
+    pub catalog: Catalog,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Group {
+    /// The membership of the leader, or else the newest one, in the latest history.
+    pub membership: Membership,
+    pub leader: Option<NodeId>,
+    /// Whether the leader has committed this membership, it is not joint, and no split is pending.
+    pub is_settled: bool,
+    /// The new group of a split that has not ended, as the leader says, or else any replica.
+    pub splits_to: Option<GroupId>,
+    pub replicas: BTreeMap<NodeId, Replica>,
+    /// The replicas that the catalog forbids to run. They count in nothing above.
+    pub retired: BTreeMap<NodeId, (Replica, Standing)>,
+}
+
+impl Group {
+    pub fn new(replicas: BTreeMap<NodeId, Replica>) -> Self {
+        // A replica that was away during a restore has an earlier history, and maybe a later term.
+        let latest = replicas.values().max_by_key(|it| (it.since(), it.leads, it.membership.id()));
+        let own = || {
+            replicas.iter().filter(|(_, it)| latest.is_some_and(|l| it.history() == l.history()))
+        };
+        let newest = own().map(|(_, it)| &it.membership);
+        let newest = newest.max_by_key(|it| (it.id(), !it.is_empty())).cloned().unwrap_or_default();
+        // A leader that is cut off may not know yet that it was deposed.
+        let term = newest.id().term;
+        let leaders = own().filter(|(_, it)| it.leads && it.term >= term);
+        let leader = leaders.max_by_key(|(_, replica)| replica.term);
+        let any = || own().find_map(|(_, it)| it.splits_to);
+        let splits_to = leader.map_or_else(any, |(_, it)| it.splits_to);
+        Self {
+            splits_to,
+            membership: leader.map_or(newest, |(_, it)| it.membership.clone()),
+            leader: leader.map(|(node, _)| *node),
+            is_settled: leader.is_some_and(|(_, it)| it.is_settled && !it.membership.is_joint())
+                && splits_to.is_none(),
+            replicas,
+            retired: BTreeMap::new(),
+        }
+    }
+
+    /// All replicas, also the retired ones.
+    pub fn all(&self) -> impl Iterator<Item = (&NodeId, &Replica)> + Clone {
+        self.replicas.iter().chain(self.retired.iter().map(|(node, it)| (node, &it.0)))
+    }
+
+    pub fn history(&self) -> Option<HistoryId> {
+        self.membership.history().map(History::id)
+    }
+
+    /// The replicas of other histories than the one that counts.
+    pub(super) fn others(&self) -> impl Iterator<Item = (&NodeId, &Replica)> {
+        let is_other = |it: &Replica| it.history().is_some() && it.history() != self.history();
+        self.replicas.iter().filter(move |(_, it)| is_other(it))
+    }
+
+    /// Whether a second history works beside the one that counts.
+    pub fn is_forked(&self) -> bool {
+        self.others().any(|(_, it)| can_work(&self.replicas, it.history()))
+    }
+
+    pub(super) fn has_data(&self) -> bool {
+        self.replicas.values().any(|it| it.last != EntryId::ZERO || it.is_unread)
+    }
+
+    /// Whether a replica that has not started may know later members than the others.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.leader.is_none() && self.replicas.values().any(|replica| replica.is_unread)
+    }
+}
+
+/// Whether a history has a leader, or a quorum that runs.
+pub(super) fn can_work(replicas: &BTreeMap<NodeId, Replica>, history: Option<HistoryId>) -> bool {
+    let is_own = |it: &&Replica| it.history() == history && !it.membership.is_empty();
+    let counts = |node| replicas.get(&node).filter(is_own).is_some_and(|it| it.runs);
+    let mut own = replicas.values().filter(is_own);
+    let newest = own.clone().max_by_key(|it| it.membership.id());
+    own.any(|it| it.leads) || newest.is_some_and(|it| it.membership.has_quorum(counts))
+}
+
+impl Survey {
+    pub fn new(
+        disks: BTreeMap<NodeId, Incarnation>,
+        groups: BTreeMap<GroupId, BTreeMap<NodeId, Replica>>,
+        catalog: Catalog,
+    ) -> Self {
+        let group = |(id, all): (GroupId, BTreeMap<NodeId, Replica>)| {
+            let (mut replicas, mut retired) = (BTreeMap::new(), BTreeMap::new());
+            for (node, replica) in all {
+                match catalog.standing_of(id, &replica.membership, replica.last.index) {
+                    Standing::Current => drop(replicas.insert(node, replica)),
+                    standing @ (Standing::Replaced { .. }
+                    | Standing::Orphan { .. }
+                    | Standing::Ended { .. }) => {
+                        retired.insert(node, (replica, standing));
+                    }
+                }
+            }
+            (id, Group { retired, ..Group::new(replicas) })
+        };
+        Self { disks, groups: groups.into_iter().map(group).collect(), catalog }
+    }
+
+    pub fn answers(&self, node: NodeId) -> bool {
+        self.disks.contains_key(&node)
+    }
+
+    /// The group whose pending split creates this one.
+    pub fn source_of(&self, new: GroupId) -> Option<(GroupId, &Group)> {
+        self.groups.iter().find(|(_, it)| it.splits_to == Some(new)).map(|(id, it)| (*id, it))
+    }
+
+    /// The members of all groups.
+    pub fn members(&self) -> BTreeSet<NodeId> {
+        self.groups.values().flat_map(|it| it.membership.members().keys()).copied().collect()
+    }
+}
