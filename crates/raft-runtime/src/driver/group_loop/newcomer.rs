@@ -100,8 +100,8 @@ impl GroupLoop {
             Likeness::Same => {
                 newcomer.peers.insert(peer, Peer::Same);
                 for message in held {
-self.node.handle_message(now, message);
-}
+                    self.node.handle_message(now, message);
+                }
             }
             Likeness::Differs(reason) if self.node.state().membership().is_empty() => {
                 let text = format!("this node cannot join {peer}: {reason}");

@@ -1,0 +1,91 @@
+//! SQLite as a `Database`. A command is a statement with parameters, and its answer has the rows.
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::path::PathBuf;
+
+use raft_runtime::database::Database;
+use raft_runtime::{
+    Bytes, FatalError, SnapshotCursor, SnapshotError, SnapshotItems, SnapshotSource,
+};
+use rusqlite::{Connection, MAIN_DB};
+use tempfile::NamedTempFile;
+
+use crate::statements::{Answer, Statement, execute};
+
+type Result<T> = std::result::Result<T, FatalError>;
+
+pub(crate) struct Sqlite(Connection, PathBuf);
+
+impl Sqlite {
+    pub(crate) fn open(path: PathBuf) -> rusqlite::Result<Self> {
+        let db = Connection::open(&path)?;
+        // The log has each command durably, so a commit need not wait for the disk.
+        db.execute_batch(
+            "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
+             CREATE TABLE IF NOT EXISTS raft_records (key INTEGER PRIMARY KEY, value BLOB)",
+        )?;
+        Ok(Self(db, path))
+    }
+
+    fn transaction(&self) -> Result<&Connection> {
+        self.0.execute_batch(if self.0.is_autocommit() { "BEGIN" } else { "" })?;
+        Ok(&self.0)
+    }
+}
+
+impl Database for Sqlite {
+    type Command = Statement;
+    type Answer = Answer;
+    type View = Connection;
+
+    fn records(&self) -> Result<Vec<(u64, Bytes)>> {
+        let mut all = self.0.prepare("SELECT key, value FROM raft_records")?;
+        let rows = all.query_map([], |it| Ok((it.get(0)?, it.get::<_, Vec<u8>>(1)?.into())))?;
+        Ok(rows.collect::<rusqlite::Result<_>>()?)
+    }
+    fn apply(&mut self, statement: Statement) -> Result<Answer> {
+        Ok(execute(self.transaction()?, &statement)?)
+    }
+    fn commit(&mut self, records: &[(u64, Option<Bytes>)], _sync: bool) -> Result<()> {
+        let db = self.transaction()?;
+        for (key, value) in records {
+            match value.as_deref() {
+                Some(it) => db
+                    .prepare_cached("REPLACE INTO raft_records VALUES (?, ?)")?
+                    .execute((key, it))?,
+                None => {
+                    db.prepare_cached("DELETE FROM raft_records WHERE key = ?")?.execute([key])?
+                }
+            };
+        }
+        // An import is one transaction here, so no commit has to be synced before another.
+        Ok(db.execute_batch("COMMIT")?)
+    }
+    fn view(&self) -> Result<Connection> {
+        let db = Connection::open(&self.1)?;
+        db.execute_batch("PRAGMA query_only = 1; BEGIN")?;
+        Ok(db.query_row("PRAGMA schema_version", [], |_| Ok(())).map(|()| db)?)
+    }
+    fn export(view: Connection) -> Result<Box<dyn SnapshotSource>> {
+        let mut copy = NamedTempFile::with_prefix(view.path().unwrap_or_default())?;
+        view.backup(MAIN_DB, copy.path(), None)?;
+        Ok(Box::new(SnapshotItems::new(std::iter::from_fn(move || {
+            let mut piece = Vec::new();
+            let read = (&mut copy).take(1 << 20).read_to_end(&mut piece).map_err(SnapshotError::io);
+            read.map(|bytes| (bytes > 0).then_some(piece)).transpose()
+        }))))
+    }
+    fn import(&mut self, from: &mut dyn SnapshotSource) -> Result<()> {
+        let (mut copy, mut pieces) =
+            (NamedTempFile::with_prefix(&self.1)?, SnapshotCursor::new(from));
+        while let Some(piece) = pieces.read_item()? {
+            copy.write_all(&piece)?;
+        }
+        Ok(self.0.restore(MAIN_DB, copy.path(), None::<fn(_)>)?)
+    }
+    fn delete(self) -> Result<()> {
+        // The last connection removes the files of the write-ahead log when it closes.
+        self.0.close().map_err(|(_, error)| error)?;
+        Ok(fs::remove_file(self.1)?)
+    }
+}

@@ -1,0 +1,1 @@
+//! The simulator crashes the databases of the example, and sets them back.
