@@ -95,6 +95,7 @@ pub struct Plan<M> {
     groups: Option<usize>,
     splitting: Option<Splitting>,
     past_ppm: u64,
+    database_ppm: u64,
 }
 
 impl<M> fmt::Debug for Plan<M> {
@@ -136,6 +137,7 @@ impl<M: StateMachine> Plan<M> {
             groups: None,
             splitting: None,
             past_ppm: 0,
+            database_ppm: 0,
         }
     }
 
@@ -240,6 +242,20 @@ impl<M: StateMachine> Plan<M> {
         self
     }
 
+    /// Treats the state machines as databases: their data outlives a crash, loses commits, and is
+    /// wiped, set back or exchanged for that of another history, apart from the log. `make` has to
+    /// give an empty one at each call.
+    #[must_use]
+    pub fn databases(self) -> Self {
+        self.databases_in(1_000_000)
+    }
+
+    /// As [`databases`](Self::databases), for this share of the runs, in a million.
+    pub(crate) const fn databases_in(mut self, ppm: u64) -> Self {
+        self.database_ppm = ppm;
+        self
+    }
+
     pub(crate) fn setup(&self) -> Setup {
         Setup {
             state_machines: Arc::new(Arc::new(self.checks.clone())),
@@ -250,6 +266,7 @@ impl<M: StateMachine> Plan<M> {
             groups: self.groups,
             splitting: self.splitting.clone(),
             past_ppm: self.past_ppm,
+            database_ppm: self.database_ppm,
         }
     }
 }

@@ -10,10 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raft_core::{
-    EntryId, FatalError, Index, NodeId, SnapshotError, SnapshotMeta, SnapshotSource, Splittable,
+    Durable, EntryId, FatalError, Index, NodeId, SnapshotError, SnapshotSource, Splittable,
     StateMachine,
 };
-use raft_storage::Applier;
 
 use crate::choice::mix;
 use crate::journal::Journal;
@@ -114,14 +113,9 @@ pub(crate) trait StateMachines: Send + Sync {
 
 /// Checks the state machines of one group.
 pub(crate) trait StateMachineChecker {
-    /// Creates a checked state machine, restored from `snapshot` if there is one. Every `period`
-    /// commands on average it is replaced by its own snapshot.
-    fn new_applier(
-        &self,
-        node: NodeId,
-        period: u64,
-        snapshot: Option<(&SnapshotMeta, &mut dyn SnapshotSource)>,
-    ) -> Result<Applier, FatalError>;
+    /// A function that creates checked state machines. Every `period` commands on average, each is
+    /// replaced by its own snapshot.
+    fn maker(&self, node: NodeId, period: u64) -> Box<dyn Fn() -> Box<dyn StateMachine> + Send>;
 
     /// Takes the first violation since the last call, if there is one: the oracle and its message.
     fn take_violation(&self) -> Option<(&'static str, String)>;
@@ -183,22 +177,21 @@ fn lock<M>(findings: &Mutex<Findings<M>>) -> MutexGuard<'_, Findings<M>> {
 }
 
 impl<M: StateMachine> StateMachineChecker for GroupChecker<M> {
-    fn new_applier(
-        &self,
-        node: NodeId,
-        period: u64,
-        snapshot: Option<(&SnapshotMeta, &mut dyn SnapshotSource)>,
-    ) -> Result<Applier, FatalError> {
-        let state_machine = CheckedStateMachine {
-            state_machine: (self.checks.make)(),
-            checks: Arc::clone(&self.checks),
-            findings: Arc::clone(&self.findings),
-            node,
-            period,
-            restored: None,
-            is_from_disk: false,
-        };
-        Applier::recovered(state_machine, snapshot)
+    fn maker(&self, node: NodeId, period: u64) -> Box<dyn Fn() -> Box<dyn StateMachine> + Send> {
+        let (checks, findings) = (Arc::clone(&self.checks), Arc::clone(&self.findings));
+        Box::new(move || {
+            let mut state_machine = (checks.make)();
+            Box::new(CheckedStateMachine {
+                // A database has no snapshot inside of a transaction.
+                period: if state_machine.durable().is_some() { 0 } else { period },
+                state_machine,
+                checks: Arc::clone(&checks),
+                findings: Arc::clone(&findings),
+                node,
+                restored: None,
+                is_from_disk: false,
+            })
+        })
     }
 
     fn take_violation(&self) -> Option<(&'static str, String)> {
@@ -339,6 +332,10 @@ impl<M: StateMachine> StateMachine for CheckedStateMachine<M> {
 
     fn digest(&self) -> Option<u64> {
         self.state_machine.digest()
+    }
+
+    fn durable(&mut self) -> Option<&mut dyn Durable> {
+        self.state_machine.durable()
     }
 
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {

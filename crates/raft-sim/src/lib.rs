@@ -112,6 +112,8 @@
 //! | `coverage.rs` | counts faults by the phase they hit |
 //! | `oracle.rs`, `oracle/` | the checks after every event |
 //! | `checked_state_machine.rs` | the checks of your state machine |
+//! | `database.rs`, `simulation/databases.rs` | a state machine whose data outlives its process |
+//! | `simulation/operations.rs` | operations on many groups that meet |
 //! | `history.rs`, `model.rs`, `linearizability.rs` | the checks of the answers to clients |
 //! | `typed.rs`, `texts.rs` | state machines whose types are known, and their text in reports |
 //! | `trace.rs`, `journal.rs` | record the events, and what state machines did |
@@ -134,6 +136,7 @@ mod check;
 mod checked_state_machine;
 pub mod choice;
 pub mod coverage;
+mod database;
 pub mod disk;
 #[doc(hidden)]
 pub mod explore;

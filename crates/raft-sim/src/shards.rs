@@ -29,15 +29,20 @@ pub struct Shard {
     part: Option<(u64, Bytes)>,
 }
 
+/// The share of the runs, in a million, in which shards are databases.
+const DATABASE_PPM: u64 = 250_000;
+
 impl Shard {
     /// The plan of `raft-sim`: registers that clients write and read, checked for linearizability
     /// by both checkers.
     pub fn plan(has_splits: bool) -> Plan<Self> {
         if !has_splits {
-            return Plan::new(Self::default, Registers::default()).model(MapModel);
+            return Plan::new(Self::default, Registers::default())
+                .model(MapModel)
+                .databases_in(DATABASE_PPM);
         }
         let plan = Plan::new(Self::default, Registers { keys: 8, ..Registers::default() });
-        plan.model(MapModel).splits(
+        plan.model(MapModel).databases_in(DATABASE_PPM).splits(
             |choices| vec![*choices.pick(Site::Workload, &[1, 2, 3, 4, 8])].into(),
             |answer| answer == ELSEWHERE,
         )

@@ -10,6 +10,7 @@ mod backups;
 mod client_checks;
 mod clients;
 pub(crate) mod clock;
+mod databases;
 mod disk_queue;
 mod driver;
 pub(crate) mod event;
@@ -19,6 +20,7 @@ mod healing;
 mod liveness;
 pub(crate) mod machine;
 pub(crate) mod network;
+mod operations;
 mod operator;
 pub(crate) mod pasts;
 mod process;
@@ -69,6 +71,8 @@ pub(crate) struct Setup {
     pub(crate) splitting: Option<Splitting>,
     /// The chance, in a million, of a run with a past (`pasts.rs`).
     pub(crate) past_ppm: u64,
+    /// The share of the runs, in a million, in which state machines are databases.
+    pub(crate) database_ppm: u64,
 }
 
 /// The state of one run.
@@ -252,7 +256,7 @@ impl Simulation {
         }
         failure =
             failure.or_else(|| self.try_each_group(|simulation| simulation.check_clients()).err());
-        failure = failure.or_else(|| self.try_backups().err());
+        failure = failure.or_else(|| self.try_backups().and_then(|()| self.try_operations()).err());
         if let Some(failure) = &mut failure {
             if self.group_count() > 1 {
                 failure.statement = format!("in group {}, {}", self.group.id(), failure.statement);
@@ -298,6 +302,7 @@ impl Simulation {
             if self.setup.fixed.is_regional {
                 self.end_regions()?;
             } else if self.parameters.past.is_none() {
+                self.end_doubts();
                 self.begin_liveness();
             }
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::MutexGuard;
 
 use bytes::Bytes;
-use raft_core::{GroupId, Index, Membership, NodeId};
+use raft_core::{EntryId, GroupId, Membership, NodeId};
 use raft_storage::operations::{Catalog, Fact, GroupFact, Standing};
 use tokio::time::timeout;
 
@@ -85,14 +85,14 @@ impl GroupHost {
         }
     }
 
-    pub(super) fn standing(&self, id: GroupId, membership: &Membership, last: Index) -> Standing {
+    pub(super) fn standing(&self, id: GroupId, membership: &Membership, last: EntryId) -> Standing {
         self.catalog().standing_of(id, membership, last)
     }
 
     /// Stops a replica that the catalog retires, and deletes it if its group has ended.
     pub(super) fn review(&self, id: GroupId) {
         let Some(info) = self.info(id).filter(|_| self.is_serving()) else { return };
-        match self.standing(id, &info.membership, info.last.index) {
+        match self.standing(id, &info.membership, info.last) {
             Standing::Current => {}
             // The end of the replica calls this again.
             _ if info.state.runs() => drop(self.registry().send(id, Input::Stop)),

@@ -101,7 +101,7 @@ impl GroupBuilder {
         }
         // The shutdown may have looked for running groups already.
         if host.inner.is_stopping.load(Ordering::SeqCst)
-            || host.standing(id, membership, last.index) != Standing::Current
+            || host.standing(id, membership, last) != Standing::Current
         {
             raft.node.inputs.push(Input::Stop);
         }
@@ -144,7 +144,7 @@ impl GroupHost {
         self.inner.totals.lock().add(&status);
         // A replica that has only waited leaves nothing to show, and may start again.
         if outcome.is_err() || status.last != EntryId::ZERO || !status.membership.is_empty() {
-            let retired = self.standing(id, &status.membership, status.last.index).reason();
+            let retired = self.standing(id, &status.membership, status.last).reason();
             if let Some(reason) = &retired {
                 tracing::warn!(group = %id, "the replica stops: {reason}");
             }

@@ -163,9 +163,9 @@ impl<D: Database> StateMachine for DatabaseStateMachine<D> {
         Ok(Self::FORMAT.write_answer(self.0.with(|it| it.apply(command))?))
     }
 
-    /// The answer to every query is the fingerprint, if there is one.
+    /// Reads take a view instead.
     fn query(&self, _query: &[u8]) -> Bytes {
-        self.digest().into_iter().flat_map(u64::to_le_bytes).collect()
+        Bytes::new()
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {

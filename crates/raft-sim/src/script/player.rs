@@ -71,6 +71,7 @@ impl Simulation {
             groups: Some(1),
             splitting: None,
             past_ppm: 0,
+            database_ppm: 0,
         };
         let parameters = settings.parameters.clone();
         let mut simulation = Self::powered_off(Choices::replay(&[]), setup, parameters, None);

@@ -351,12 +351,14 @@ impl Simulation {
         self.narrate_apply(machine, &apply);
         let now = self.machines[machine].clock.at(self.now);
         let process = self.machines[machine].process_mut().expect("an applying process is up");
-        let (applied, answers) = process
-            .applier
-            .apply(apply)
-            .map_err(|halt| Failure::on_node("state machine", id, halt.to_string()))?;
+        let (applied, answers) = match process.applier.apply(apply) {
+            Ok(applied) => applied,
+            Err(halt) => return self.on_halt(machine, &halt),
+        };
+        let last = applied.last().index;
         process.raft.handle_applied(now, applied);
-        let (last, digest) = (process.applier.applied().index, process.applier.digest());
+        // A database may be ahead of its log.
+        let digest = process.applier.digest().filter(|_| process.applier.applied().index == last);
         if let Some((oracle, text)) = self
             .group
             .state_machine_checker

@@ -12,6 +12,7 @@ use raft_core::{GroupId, NodeId, Ticket};
 
 use super::Simulation;
 use super::clients::{Client, OldRead, Probe};
+use super::databases::OwnFiles;
 use super::liveness::Liveness;
 use super::operator::RequestedChange;
 use super::splits::Descent;
@@ -30,6 +31,8 @@ pub(crate) struct Group {
     pub(crate) oracle: Oracle,
     pub(crate) election_rules: ElectionRules,
     pub(crate) state_machine_checker: Box<dyn StateMachineChecker>,
+    /// The files of the state machine on each machine, in a run with databases.
+    pub(crate) databases: BTreeMap<usize, OwnFiles>,
     pub(crate) history: History,
     pub(crate) clients: Vec<Client>,
     /// For each ticket, the number of the operation that it is an attempt of.
@@ -63,6 +66,7 @@ impl Group {
             oracle,
             election_rules,
             state_machine_checker,
+            databases: BTreeMap::new(),
             history: History::default(),
             clients: Vec::new(),
             attempts: BTreeMap::new(),

@@ -6,13 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_core::{
-    ClusterId, EntryId, Founding, Incarnation, NodeId, RaftConfig, RaftNode, Restored,
-    SnapshotMeta, Time,
+    ClusterId, EntryId, Founding, Incarnation, NodeId, RaftConfig, RaftNode, Restored, Time,
 };
 use raft_storage::disk::Environment;
-use raft_storage::{
-    Applier, FileStorage, IdentifyError, SnapshotManager, Storage, StorageError, identify,
-};
+use raft_storage::{Applier, FileStorage, IdentifyError, Storage, StorageError, identify};
 
 use super::Simulation;
 use super::event::Event;
@@ -30,9 +27,6 @@ pub(super) const CLUSTER: ClusterId = ClusterId::new(0xc1u128);
 /// Where every machine keeps its log.
 const ROOT: &str = "/data";
 
-/// A state machine is replaced by its own snapshot once in this many commands, on average.
-const ROUND_TRIP_PERIOD: u64 = 50;
-
 const MILLIS: u64 = 1_000_000;
 
 /// Why a process does not start.
@@ -42,7 +36,7 @@ pub(crate) enum StartError {
 }
 
 impl StartError {
-    fn snapshot(error: impl fmt::Display) -> Self {
+    pub(super) fn snapshot(error: impl fmt::Display) -> Self {
         Self::Snapshot(error.to_string())
     }
 }
@@ -109,8 +103,7 @@ impl Simulation {
         let mut groups = Vec::new();
         for (position, restored) in restored.into_iter().enumerate() {
             self.focus(position);
-            let applier =
-                self.recover_state_machine(node, &snapshots, restored.snapshot.as_ref())?;
+            let applier = self.recover_state_machine(machine, &snapshots, &restored)?;
             groups.push((restored, applier));
         }
         let host = Host {
@@ -122,26 +115,6 @@ impl Simulation {
             turn: 0,
         };
         Ok(Recovering { host, groups })
-    }
-
-    /// Creates a state machine, and restores it from the newest snapshot of the log if there is
-    /// one.
-    fn recover_state_machine(
-        &self,
-        node: NodeId,
-        snapshots: &Arc<SnapshotManager>,
-        newest: Option<&SnapshotMeta>,
-    ) -> Result<Applier, StartError> {
-        let recover = |snapshot| {
-            let recover =
-                self.group.state_machine_checker.new_applier(node, ROUND_TRIP_PERIOD, snapshot);
-            recover.map_err(StartError::snapshot)
-        };
-        let Some(meta) = newest else { return recover(None) };
-        let mut source =
-            snapshots.open_source(self.group.id(), meta.id).map_err(StartError::snapshot)?;
-        snapshots.retain(self.group.id(), meta.id);
-        recover(Some((meta, &mut *source)))
     }
 
     /// The incarnation for a blank disk: the number that a script gave it, or a random one.
@@ -281,7 +254,8 @@ impl Simulation {
         let conduct = Conduct::new(restored.hard_state);
         let covered = restored.covered().index;
         self.group.oracle.restores(node, covered);
-        if let Some(digest) = applier.digest().filter(|_| covered > raft_core::Index::ZERO) {
+        let is_restored = covered > raft_core::Index::ZERO && applier.applied().index == covered;
+        if let Some(digest) = applier.digest().filter(|_| is_restored) {
             self.group.oracle.check_restored_state(node, covered, digest)?;
         }
         let config = self.config(machine, joins);
@@ -344,7 +318,7 @@ impl Simulation {
         let restored = restored.map_err(|error| {
             Failure::on_node("recovery", node, format!("{node} cannot return: {error}"))
         })?;
-        match self.recover_state_machine(node, &snapshots, restored.snapshot.as_ref()) {
+        match self.recover_state_machine(machine, &snapshots, &restored) {
             Ok(applier) => self.start_replica(machine, restored, applier),
             Err(error) => self.cannot_start(machine, &error),
         }

@@ -218,16 +218,18 @@ impl Simulation {
         let now = self.machines[machine].clock.at(self.now);
         let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
         let last = restore.snapshot().last_included;
-        let restored = source.map_err(|error| error.to_string()).and_then(|mut source| {
-            let restored = process.applier.restore(restore, &mut *source);
-            restored.map_err(|halt| halt.to_string())
-        });
-        let (applied, answers) = match restored {
-            Ok(restored) => restored,
-            Err(text) => return self.on_unreadable_snapshot(machine, &text),
-        };
+        let (applied, answers) =
+            match source.map(|mut it| process.applier.restore(restore, &mut *it)) {
+                Ok(Ok(restored)) => restored,
+                Ok(Err(halt)) if !halt.reason().starts_with("snapshot of") => {
+                    return self.on_halt(machine, &halt);
+                }
+                Ok(Err(halt)) => return self.on_unreadable_snapshot(machine, &halt.to_string()),
+                Err(error) => return self.on_unreadable_snapshot(machine, &error.to_string()),
+            };
         process.raft.handle_applied(now, applied);
-        let (covered, digest) = (last.index, process.applier.digest());
+        let (covered, digest) =
+            (last.index, process.applier.digest().filter(|_| process.applier.applied() == last));
         self.narrate(machine, |_| format!("becomes the snapshot of {last}"));
         self.group.oracle.restores(node, covered);
         if let Some(digest) = digest {

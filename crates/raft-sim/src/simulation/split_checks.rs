@@ -216,7 +216,9 @@ impl Simulation {
         let mut ended = Vec::new();
         for (group, origin) in self.split_from(self.group.position) {
             let is_forked = self.group.oracle.is_forked || group.oracle.is_forked;
-            if is_forked || applier.applied().index < origin.id.index || pending == Some(origin.id)
+            if is_forked
+                || process.raft.state().last_applied() < origin.id.index
+                || pending == Some(origin.id)
             {
                 continue;
             }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
-use raft_core::{EntryId, GroupId, History, HistoryId, Index, Membership, NodeId};
+use raft_core::{EntryId, GroupId, History, HistoryId, Membership, NodeId};
 
 use crate::Split;
 
@@ -39,7 +39,7 @@ pub enum GroupFact {
     /// The replicas of a history are to be deleted, unless they have later entries.
     Ended {
         history: Option<HistoryId>,
-        upto: Index,
+        upto: EntryId,
         keeps_copy: bool,
     },
     /// All members have run this version of the application.
@@ -53,10 +53,10 @@ pub enum GroupFact {
 pub struct Replacement {
     pub old: Option<HistoryId>,
     pub by: HistoryId,
-    /// The last index that the operation has seen of the old history.
-    pub upto: Index,
-    /// The new history has applied the splits of the old one up to this entry.
-    pub splits_upto: EntryId,
+    /// The last entry that the operation has seen of the old history.
+    pub upto: EntryId,
+    /// Whether the new history continues from that entry, and so has applied the splits up to it.
+    pub continues: bool,
     /// The groups of the other known splits, each with whether the new history has its part.
     pub parts: Vec<(GroupId, bool)>,
 }
@@ -64,7 +64,9 @@ pub struct Replacement {
 impl Replacement {
     fn may_have_part(&self, split: &SplitFact) -> bool {
         let known = self.parts.iter().find(|(new, _)| *new == split.new);
-        known.map_or(split.history == self.old && split.id > self.splits_upto, |it| it.1)
+        known.map_or(split.history == self.old && (!self.continues || split.id > self.upto), |it| {
+            it.1
+        })
     }
 }
 
@@ -253,6 +255,12 @@ impl Catalog {
         self.sources.get(&new).copied()
     }
 
+    /// A group, the one from which it was split, and so on.
+    pub fn line_of(&self, group: GroupId) -> impl Iterator<Item = GroupId> {
+        // Ids that were used again could make a circle.
+        std::iter::successors(Some(group), |it| self.source_of(*it)).take(self.sources.len() + 1)
+    }
+
     /// The splits of all histories of a group, in the order of their entries.
     pub fn splits(&self, group: GroupId) -> Vec<&SplitFact> {
         let facts = self.of(group).iter();
@@ -282,6 +290,28 @@ impl Catalog {
         all.filter(move |it| facts.contains(&GroupFact::Begun(it.by)) == has_begun)
     }
 
+    /// The groups that were split from this one, and whose parts a history of it may have again.
+    pub fn regained_parts(&self, group: GroupId, history: Option<HistoryId>) -> Vec<GroupId> {
+        let mut others: Vec<_> = self.replacements(group, true).collect();
+        // The histories that this one continues, and the replacements that began them.
+        let (mut line, mut own) = (vec![history], Vec::new());
+        while let Some(at) = others.iter().position(|it| line.contains(&Some(it.by))) {
+ let it = others.swap_remove(at);
+            line.extend(it.continues.then_some(it.old));
+            own.push(it);
+        }
+        // An operation may not have known the history of a split. Version 0.2 records none.
+        let is_recorded = |it: HistoryId| self.of(group).contains(&GroupFact::Begun(it));
+        let is_unknown = |split: &SplitFact| {
+            let is_named = own.iter().flat_map(|it| &it.parts).any(|it| it.0 == split.new);
+            let mut both = history.into_iter().chain(split.history);
+            !is_named && !line.contains(&split.history) && both.any(is_recorded)
+        };
+        let splits = self.splits(group).into_iter();
+        let regained = splits.filter(|split| is_unknown(split) || own.iter().any(|it| it.may_have_part(split)));
+        regained.map(|it| it.new).collect()
+    }
+
     /// The fact that a running replica of this history proves.
     pub fn proof_of(&self, group: GroupId, history: HistoryId) -> Option<Fact> {
         let replaces = self.replacements(group, false).any(|it| it.by == history);
@@ -290,13 +320,13 @@ impl Catalog {
 
     /// Whether a group has ended, and no known history of it goes on.
     pub fn has_ended(&self, group: GroupId) -> bool {
-        let goes_on = |it: &GroupFact| matches!(it, GroupFact::Begun(it) if self.standing(group, Some(*it), Index::ZERO) == Standing::Current);
+        let goes_on = |it: &GroupFact| matches!(it, GroupFact::Begun(it) if self.standing(group, Some(*it), EntryId::ZERO) == Standing::Current);
         let facts = self.of(group);
         facts.iter().any(|it| matches!(it, GroupFact::Ended { .. })) && !facts.iter().any(goes_on)
     }
 
-    /// The standing of a replica, by its membership and its last index.
-    pub fn standing_of(&self, group: GroupId, membership: &Membership, last: Index) -> Standing {
+    /// The standing of a replica, by its membership and its last entry.
+    pub fn standing_of(&self, group: GroupId, membership: &Membership, last: EntryId) -> Standing {
         if membership.is_empty() {
             return Standing::Current;
         }
@@ -307,12 +337,12 @@ impl Catalog {
         &self,
         group: GroupId,
         history: Option<HistoryId>,
-        last: Index,
+        last: EntryId,
     ) -> Standing {
         let ends = self.of(group).iter().filter_map(|it| {
             let GroupFact::Ended { history: ended, upto, keeps_copy } = it else { return None };
             // A first member may never have got an entry.
-            let is_meant = *ended == history || history.is_none() && last == Index::ZERO;
+            let is_meant = *ended == history || history.is_none() && last == EntryId::ZERO;
             (is_meant && last <= *upto).then_some(*keeps_copy)
         });
         if let Some(keeps_copy) = ends.min() {

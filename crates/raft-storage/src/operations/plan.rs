@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raft_core::{Change, ChangeRequest, GroupId, History, NodeId, Promotion};
 
+use super::split::is_split_from;
 use super::{Group, Replica, Step, Survey};
 
 /// The nodes that may get replicas.
@@ -60,7 +61,7 @@ impl<'a> Planner<'a> {
     /// Adds the groups that no operation on all of them can pass over.
     pub fn complete(&self, mut plan: Plan) -> Plan {
         for (id, group) in &self.survey.groups {
-            if group.is_forked() {
+            if self.survey.is_in_conflict(*id) {
                 plan.insert(*id, Task::Conflict);
             } else if group.is_unknown() {
                 let waits =
@@ -68,7 +69,26 @@ impl<'a> Planner<'a> {
                 plan.entry(*id).or_insert_with(waits);
             }
         }
+        let sources = self.survey.groups.keys().flat_map(|id| self.survey.catalog.line_of(*id));
+        let gone: BTreeSet<_> = sources.filter(|id| !self.survey.groups.contains_key(id)).collect();
+        let gone = gone.into_iter().filter(|id| self.survey.is_in_conflict(*id));
+        plan.extend(gone.map(|id| (id, Task::Conflict)));
+        // A group that waits for the other side of a split would wait for that person for ever.
+        while let Some(id) = self.waiting_for_conflict(&plan) {
+            plan.insert(id, Task::Conflict);
+        }
         plan
+    }
+
+    fn waiting_for_conflict(&self, plan: &Plan) -> Option<GroupId> {
+        let is_split = |old: GroupId, new: GroupId| {
+            let group = |id| self.survey.groups.get(&id);
+            group(old).is_some_and(|it| it.splits_to == Some(new))
+                || group(new).is_some_and(|it| it.leader.is_none() && it.history().is_some_and(|it| is_split_from(it, old)))
+        };
+        let conflicts: Vec<_> = plan.iter().filter(|it| *it.1 == Task::Conflict).map(|it| *it.0).collect();
+        let mut waiting = plan.iter().filter(|it| *it.1 != Task::Conflict).map(|it| *it.0);
+        waiting.find(|id| conflicts.iter().any(|it| is_split(*it, *id) || is_split(*id, *it)))
     }
 
     /// Plans for each group that has this node.

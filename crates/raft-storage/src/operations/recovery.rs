@@ -180,18 +180,13 @@ impl Planner<'_> {
         let catalog = &self.survey.catalog;
         let missed = catalog.missed_splits(id, group.history(), best.last).map(|it| it.new);
         let cuts: Vec<_> =
-            missed.filter(|new| self.is_there(*new) || catalog.has_ended(*new)).collect();
+            missed.filter(|new| self.survey.has_keys_of(*new) || catalog.has_ended(*new)).collect();
         if !cuts.is_empty() && !best.has_catalog {
             return Some(Task::Conflict);
         }
         let keeps_copy = self.keeps_copies || !best.has_catalog;
         let step = Survive { last: best.last, above: highest(group), cuts, keeps_copy };
         Some(Task::Steps(vec![(*node, Step::Survive(step))]))
-    }
-
-    /// Whether a node that answers has data of a group.
-    pub(super) fn is_there(&self, id: GroupId) -> bool {
-        self.survey.groups.get(&id).is_some_and(Group::has_data)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raft_core::{
-    EntryId, GroupId, History, HistoryId, Index, Member, Membership, NodeId, Peer, Promotion, Term,
+    EntryId, GroupId, History, HistoryId, Member, Membership, NodeId, Peer, Promotion, Term,
 };
 
 use super::plan::unsettled;
@@ -15,6 +15,7 @@ use super::{
 
 const TERM_GAP_MAX: u64 = 10_000;
 
+
 /// A history that a node is about to begin.
 #[derive(Clone, Debug)]
 pub struct Beginning {
@@ -22,9 +23,9 @@ pub struct Beginning {
     members: BTreeMap<NodeId, (Bytes, Promotion)>,
     /// It begins after this entry.
     above: EntryId,
-    /// The histories that it replaces, each with its highest index.
-    replaces: BTreeMap<Option<HistoryId>, Index>,
-    splits_upto: EntryId,
+    /// The histories that it replaces, each with its last entry.
+    replaces: BTreeMap<Option<HistoryId>, EntryId>,
+    continues: bool,
     parts: Vec<(GroupId, bool)>,
     pub keeps_copy: bool,
 }
@@ -51,8 +52,8 @@ impl Beginning {
         Self {
             members: old.members().iter().filter_map(member).collect(),
             above: step.above,
-            replaces: [(history, step.above.index)].into(),
-            splits_upto: step.last,
+            replaces: [(history, step.last)].into(),
+            continues: true,
             parts: missed.map(|it| (it.new, !step.cuts.contains(&it.new))).collect(),
             keeps_copy: step.keeps_copy,
         }
@@ -82,8 +83,8 @@ impl Beginning {
     /// The facts that a node stores before it writes the history `by`.
     pub fn facts(&self, id: GroupId, by: HistoryId) -> impl Iterator<Item = Fact> {
         self.replaces.iter().map(move |(old, upto)| {
-            let (splits_upto, parts) = (self.splits_upto, self.parts.clone());
-            let it = Replacement { old: *old, by, upto: *upto, splits_upto, parts };
+            let (continues, parts) = (self.continues, self.parts.clone());
+            let it = Replacement { old: *old, by, upto: *upto, continues, parts };
             Fact::Group(id, GroupFact::Replaces(Box::new(it)))
         })
     }
@@ -129,8 +130,12 @@ impl Planner<'_> {
         }
         let mut replaces = BTreeMap::new();
         for (_, it) in group.all().filter(|(_, it)| !it.membership.is_empty()) {
-            let upto: &mut Index = replaces.entry(it.history()).or_default();
-            *upto = it.last.index.max(*upto);
+            let upto: &mut EntryId = replaces.entry(it.history()).or_default();
+            *upto = it.last.max(*upto);
+        }
+        // The catalog has to tell of a restore even if that found nothing to replace.
+        if replaces.is_empty() {
+            replaces.insert(Some(HistoryId::new(0)), EntryId::ZERO);
         }
         let member =
             |(node, it): (&NodeId, &Place)| (*node, (it.address.clone(), Promotion::Automatic));
@@ -139,12 +144,15 @@ impl Planner<'_> {
             members: self.places.iter().map(member).collect(),
             above: highest(&group),
             replaces,
-            splits_upto: EntryId::ZERO,
+            continues: false,
             parts: splits.iter().map(|it| (it.new, false)).collect(),
             keeps_copy: self.keeps_copies,
         };
         let tells = |it: &&SplitFact| !catalog.of(id).contains(&GroupFact::Repeatable(it.new));
-        let splits = splits.into_iter().filter(tells).map(|it| (it.clone(), self.is_there(it.new)));
+        let splits = splits
+            .into_iter()
+            .filter(tells)
+            .map(|it| (it.clone(), self.survey.has_keys_of(it.new)));
         BeforeRestore::Begins(beginning, splits.collect())
     }
 
@@ -152,12 +160,16 @@ impl Planner<'_> {
     pub fn after_restore(&self, id: GroupId, history: HistoryId) -> Option<Task> {
         let group = self.survey.groups.get(&id).cloned().unwrap_or_default();
         let is_current =
-            self.survey.catalog.standing(id, Some(history), Index::ZERO) == Standing::Current;
+            self.survey.catalog.standing(id, Some(history), EntryId::ZERO) == Standing::Current;
         let own = group.membership.history().filter(|it| it.id() == history);
         let Some(own) = own.filter(|_| is_current && group.others().next().is_none()) else {
             return Some(Task::Conflict);
         };
-        resume(&group).or_else(|| self.rejoin(&group, own, true)).or_else(|| unsettled(&group))
+        // The group from which this one was split may have got its keys back.
+        let mut line = self.survey.catalog.line_of(id);
+        let task = resume(&group).or_else(|| self.rejoin(&group, own, true));
+        task.or_else(|| unsettled(&group))
+            .or_else(|| line.any(|it| self.survey.is_in_conflict(it)).then_some(Task::Conflict))
     }
 
     /// The facts that end all histories of a group that the nodes have, or why that has to wait.
@@ -178,8 +190,11 @@ impl Planner<'_> {
             return Err(Task::Waits("it starts".to_owned()));
         }
         let known = group.all().filter(|(_, it)| !it.membership.is_empty());
-        let ended =
-            |history| GroupFact::Ended { history, upto: ALL, keeps_copy: self.keeps_copies };
+        let ended = |history| GroupFact::Ended {
+            history,
+            upto: EntryId::new(Term::new(u64::MAX), ALL),
+            keeps_copy: self.keeps_copies,
+        };
         Ok(known.map(|(_, it)| Fact::Group(id, ended(it.history()))).collect())
     }
 
@@ -197,7 +212,7 @@ impl Planner<'_> {
 
 /// The fact that the last member of a group stores before it deletes its replica. A group that
 /// never had another member needs none.
-pub fn last_member_leaves(id: GroupId, membership: &Membership, last: Index) -> Option<Fact> {
+pub fn last_member_leaves(id: GroupId, membership: &Membership, last: EntryId) -> Option<Fact> {
     let history = membership.history();
     let is_first = membership.last_change() <= history.map(History::since).unwrap_or_default();
     let ended =

@@ -64,7 +64,7 @@ impl Cut {
         let waits = |text| Ok(SplitPlan::Waits(Task::Waits(text)));
         match (survey.groups.get(new), group.leader) {
             _ if is_other(source) || is_other(catalog.source_of(*new)) => Err(self.taken()),
-            _ if group.is_forked() => Ok(SplitPlan::Waits(Task::Conflict)),
+            _ if survey.is_in_conflict(*old) => Ok(SplitPlan::Waits(Task::Conflict)),
             (Some(it), _)
                 if it.membership.is_empty()
                     && (source.is_some()

@@ -60,7 +60,7 @@ impl Survive {
         catalog: &Catalog,
     ) -> Result<Vec<SplitFact>, String> {
         // A caller of version 0.2 does not know the catalog.
-        if let Some(reason) = catalog.standing_of(id, membership, self.last.index).reason() {
+        if let Some(reason) = catalog.standing_of(id, membership, self.last).reason() {
             return Err(reason);
         }
         let missed = catalog.missed_splits(id, membership.history().map(History::id), self.last);

@@ -6,7 +6,7 @@ use raft_core::{
     EntryId, GroupId, History, HistoryId, Incarnation, Index, Membership, NodeId, Term,
 };
 
-use super::{Catalog, Standing};
+use super::{Catalog, SplitFact, Standing};
 
 /// A replica, as its node describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Group {
     }
 
     /// Whether a second history works beside the one that counts.
-    pub fn is_forked(&self) -> bool {
+    fn is_forked(&self) -> bool {
         self.others().any(|(_, it)| can_work(&self.replicas, it.history()))
     }
 
@@ -145,7 +145,7 @@ impl Survey {
         let group = |(id, all): (GroupId, BTreeMap<NodeId, Replica>)| {
             let (mut replicas, mut retired) = (BTreeMap::new(), BTreeMap::new());
             for (node, replica) in all {
-                match catalog.standing_of(id, &replica.membership, replica.last.index) {
+                match catalog.standing_of(id, &replica.membership, replica.last) {
                     Standing::Current => drop(replicas.insert(node, replica)),
                     standing @ (Standing::Replaced { .. }
                     | Standing::Orphan { .. }
@@ -157,6 +157,37 @@ impl Survey {
             (id, Group { retired, ..Group::new(replicas) })
         };
         Self { disks, groups: groups.into_iter().map(group).collect(), catalog }
+    }
+
+    /// Whether a node that answers has data of a group, or of one that was split from it.
+    pub(super) fn has_keys_of(&self, id: GroupId) -> bool {
+        let (mut open, mut seen) = (vec![id], BTreeSet::new());
+        while let Some(id) = open.pop() {
+            if self.groups.get(&id).is_some_and(Group::has_data) {
+                return true;
+            }
+            open.extend(
+                self.catalog.splits(id).iter().map(|it| it.new).filter(|it| seen.insert(*it)),
+            );
+        }
+        false
+    }
+
+    /// Whether two histories of a group work, or two groups may serve the same of its keys.
+    pub(super) fn is_in_conflict(&self, id: GroupId) -> bool {
+        let regained = |history| self.catalog.regained_parts(id, history);
+        let is_doubled = |it: &Group| {
+            let has_part = || regained(it.history()).into_iter().any(|new| self.has_keys_of(new));
+            it.is_forked() || !it.membership.is_empty() && has_part()
+        };
+        // Each of two histories may have split the keys off, and have ended since.
+        let mut splits = self.catalog.splits(id);
+        splits.retain(|it| self.has_keys_of(it.new));
+        let histories: BTreeSet<_> = splits.iter().map(|it| it.history).collect();
+        let parts: BTreeMap<_, _> = histories.into_iter().map(|it| (it, regained(it))).collect();
+        let has = |one: &SplitFact, other: &SplitFact| parts[&one.history].contains(&other.new);
+        let is_twice = |one: &&SplitFact| splits.iter().any(|it| has(one, it) && has(it, one));
+        self.groups.get(&id).is_some_and(is_doubled) || parts.len() > 1 && splits.iter().any(is_twice)
     }
 
     pub fn answers(&self, node: NodeId) -> bool {

@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
-use raft_core::{GroupId, HistoryId, Index, NodeId};
+use raft_core::{GroupId, HistoryId, NodeId};
 
 use super::{Fact, GroupFact, Replacement, SplitFact};
 use crate::fields::{put_bytes, put_history, put_id, take_history, take_id};
@@ -69,8 +69,8 @@ impl GroupFact {
                 out.put_u8(3);
                 put_history(out, it.old);
                 out.put_u128_le(it.by.get());
-                put_varint(out, it.upto.get());
-                put_id(out, it.splits_upto);
+                put_id(out, it.upto);
+                out.put_u8(it.continues.into());
                 for (new, has_part) in &it.parts {
                     put_varint(out, new.get());
                     out.put_u8((*has_part).into());
@@ -95,7 +95,7 @@ impl GroupFact {
             Self::Ended { history, upto, keeps_copy } => {
                 out.put_u8(7);
                 put_history(out, *history);
-                put_varint(out, upto.get());
+                put_id(out, *upto);
                 out.put_u8((*keeps_copy).into());
             }
             Self::Version(version) => {
@@ -109,15 +109,14 @@ impl GroupFact {
     fn take(kind: u8, mut reader: Reader) -> Result<Option<Self>, CodecError> {
         let history = |reader: &mut Reader| reader.u128("history").map(HistoryId::new);
         let group = |reader: &mut Reader| reader.varint("group").map(GroupId::new);
-        let index = |reader: &mut Reader| reader.varint("index").map(Index::new);
         let it = &mut reader;
         Ok(Some(match kind {
             2 => Self::Created(it.u32("founders")?),
             3 => Self::Replaces(Box::new(Replacement {
                 old: take_history(it)?,
                 by: history(it)?,
-                upto: index(it)?,
-                splits_upto: take_id(it)?,
+                upto: take_id(it)?,
+                continues: it.byte("continues")? != 0,
                 parts: std::iter::from_fn(|| {
                     (it.remaining() > 0).then(|| Ok((group(it)?, it.byte("part")? != 0)))
                 })
@@ -134,7 +133,7 @@ impl GroupFact {
             6 => Self::Repeatable(group(it)?),
             7 => Self::Ended {
                 history: take_history(it)?,
-                upto: index(it)?,
+                upto: take_id(it)?,
                 keeps_copy: it.byte("copy")? != 0,
             },
             8 => Self::Version(it.u32("version")?),
