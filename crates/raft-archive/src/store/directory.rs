@@ -69,7 +69,7 @@ impl Store for Directory {
             // The disk may be full, and the first error is the one to report.
             _ = fs::remove_file(&partial);
         }
-        written.and_then(|()| File::open(folder)?.sync_all())
+        written.and_then(|()| sync_folder(folder))
     }
 
     fn get(&self, path: &str) -> io::Result<Box<dyn Read + Send + '_>> {
@@ -197,7 +197,15 @@ fn create_durably(folder: &Path) -> io::Result<()> {
     }
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     share(&File::open(folder)?, parent, 0o2770);
-    File::open(parent)?.sync_all()
+    sync_folder(parent)
+}
+
+/// Some network file systems cannot sync a folder, and make names durable by themselves.
+fn sync_folder(folder: &Path) -> io::Result<()> {
+    match File::open(folder)?.sync_all() {
+        Err(it) if matches!(it.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
+        result => result,
+    }
 }
 
 /// The names in a folder; none if it does not exist.
@@ -307,6 +315,12 @@ mod tests {
         let file = File::open(&path).unwrap();
         rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
         assert_eq!(seen, [uses_device(&plainly); 2]);
+    }
+
+    #[test]
+    fn a_file_system_that_cannot_sync_a_folder_is_no_failure() {
+        assert!(File::open("/proc").unwrap().sync_all().is_err());
+        sync_folder(Path::new("/proc")).unwrap();
     }
 
     #[test]
