@@ -86,7 +86,7 @@ impl History {
         Ok(self.run(target, keys, false, state)?.0)
     }
 
-    /// Restores a point, and begins anew if a leader has pruned the files meanwhile.
+    /// Restores a point, and begins anew if a leader has pruned or added files meanwhile.
     fn run<'a>(
         &'a self,
         target: Target,
@@ -96,13 +96,18 @@ impl History {
     ) -> Result<(Replayed, Run<'a>), Error> {
         let (mut files, mut attempts) = (self.all_files(state)?, 1..ATTEMPTS);
         loop {
-            let oldest: Vec<File> = files.iter().take(2).copied().collect();
-            let mut run = Run { wants_digest, ..Run::new(self, target, keys, files) };
+            let mut run = Run { wants_digest, ..Run::new(self, target, keys, files.clone()) };
             let result = run.restore(state);
             let may_be_pruned = run.has_damage || matches!(result, Err(Error::Gap { .. }));
             if may_be_pruned && attempts.next().is_some() {
-                files = self.all_files(state)?;
-                if !files.starts_with(&oldest) {
+                let before = std::mem::replace(&mut files, self.all_files(state)?);
+                if !files.starts_with(&before[..before.len().min(2)]) {
+                    continue;
+                }
+                // A list may lack a file that was written during it, and have the next one.
+                files.retain(|file| Some(file.index()) <= before.last().map(File::index));
+                let present = |all: &[File]| all.iter().filter(|it| !it.is_missing).count();
+                if present(&files) > present(&before) {
                     continue;
                 }
             }

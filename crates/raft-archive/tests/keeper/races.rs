@@ -331,3 +331,18 @@ fn a_follower_that_stops_writes_again_if_the_leader_has_pruned_its_base() {
         (Some(true), "ab".into())
     );
 }
+
+#[test]
+fn a_restore_finds_the_log_that_was_written_while_it_listed_the_next_one() {
+    let mut member = Member::new(3600, keep(0, 0));
+    member.write("abc", 10);
+    let whole = member.store.files.lock().clone();
+    member.store.lose(&member.store.paths("/log/")[1]);
+    let lacking = member.store.files.lock().clone();
+    member
+        .store
+        .changes
+        .lock()
+        .extend([lacking.clone(), lacking, whole].map(|it| ("list log", it)));
+    assert_eq!(member.restore(Target::Newest), "abc");
+}
