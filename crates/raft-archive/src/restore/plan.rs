@@ -84,13 +84,14 @@ pub(super) fn may_have_dated(log: &File, at: Position, used: &File) -> bool {
 }
 
 /// The logs whose content has the doubts of a file: those with its last entry, of which a log
-/// needs a copy of itself.
+/// needs a copy of itself. A copy with the same time may have taken that, without the doubts.
 pub(super) fn witnesses(files: &[File], file: &File) -> Vec<usize> {
     let has_entry = |log: &File| {
         let is_copy = (log.piece.after, log.index()) == (file.piece.after, file.index());
         let has =
             log.piece.after.is_some_and(|it| it < file.index()) && log.index() >= file.index();
-        has && (is_copy || file.is_full())
+        let has_own_time = log.piece.end.millis.abs_diff(file.piece.end.millis) > COPIES_MAX;
+        has && (file.is_full() || is_copy && (has_own_time || log.has_name_of(file)))
     };
     (0..files.len()).filter(|it| !files[*it].is_missing && has_entry(&files[*it])).collect()
 }

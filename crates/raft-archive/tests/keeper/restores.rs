@@ -581,10 +581,14 @@ fn a_log_that_takes_its_time_from_an_unsealed_file_does_not_vouch_for_it() {
         first.apply("b");
         first.pass(35);
         assert_eq!(first.fulls().contains(&2), is_full, "{}", first.said());
-        let mut next = first.copy(true);
+        let (mut next, unsealed) = (first.copy(true), first.store.paths("/log/").pop().unwrap());
         next.facts.peers.clear();
         next.store.heal();
         next.pass(10);
         assert_has(&next.restore(second(52)), "a clock was wrong");
+        if !is_full {
+            next.store.files.lock().insert(unsealed, b"cut".into());
+            assert_has(&next.restore(second(52)), "cannot be read");
+        }
     }
 }
