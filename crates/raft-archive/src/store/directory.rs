@@ -180,8 +180,12 @@ fn share(file: &File, folder: &Path, mode: u32) {
         && (folder.mode() & 0o022 == 0o020 || folder.mode() & 0o2020 == 0o2020)
     {
         // A member that is not in the group keeps the file to itself, which the others report.
-        _ = fchown(file, None, Some(folder.gid()))
-            .and_then(|()| file.set_permissions(Permissions::from_mode(mode)));
+        // A service may be forbidden to change groups, and needs that only without inheritance.
+        if file.metadata().is_ok_and(|it| it.gid() == folder.gid())
+            || fchown(file, None, Some(folder.gid())).is_ok()
+        {
+            _ = file.set_permissions(Permissions::from_mode(mode));
+        }
     }
 }
 
@@ -201,7 +205,8 @@ fn create_durably(folder: &Path) -> io::Result<()> {
 }
 
 /// Some network file systems cannot sync a folder, and make names durable by themselves.
-fn sync_folder(folder: &Path) -> io::Result<()> {
+#[doc(hidden)]
+pub fn sync_folder(folder: &Path) -> io::Result<()> {
     match File::open(folder)?.sync_all() {
         Err(it) if matches!(it.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
         result => result,

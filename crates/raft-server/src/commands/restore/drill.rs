@@ -1,6 +1,6 @@
 //! `raftd backup verify` and `export`: restores of continuous backups that make no member.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
@@ -109,7 +109,7 @@ impl DrillOptions {
                 .open(&partial)
                 .and_then(|file| database::save(source.machine.store.export(), &file))
                 .and_then(|()| fs::rename(&partial, path))
-                .and_then(|()| File::open(path.with_file_name("."))?.sync_all())
+                .and_then(|()| raft_archive::sync_folder(&path.with_file_name(".")))
                 .map_err(failed)?;
             Ok(source)
         });
