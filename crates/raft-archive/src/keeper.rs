@@ -52,6 +52,8 @@ pub struct Keeper {
     is_beginning: bool,
     /// The cause of the full backup that is due, and since when it is.
     due: Option<(Due, u64)>,
+    /// [`Facts::alarms`] at the last freeze, and at that of the last full backup that was stored.
+    alarms: [u64; 2],
     pruning: Pruning,
     /// A history that has yet to be marked as shared with another cluster.
     leaving: Option<History>,
@@ -136,6 +138,7 @@ impl Keeper {
             next_list_at: 0,
             is_beginning: false,
             due: None,
+            alarms: [0; 2],
             pruning: Pruning::default(),
             leaving: None,
             stops_after: None,

@@ -51,6 +51,8 @@ pub struct Facts {
     pub state_bytes: u64,
     /// The last answer of each other member, if it has given one.
     pub peers: Vec<Option<Peer>>,
+    /// How often it has heard that another member has wrong data, which its backups may have too.
+    pub alarms: u64,
 }
 
 /// The answer of another member.

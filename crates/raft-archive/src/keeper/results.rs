@@ -189,7 +189,9 @@ impl Keeper {
                 Due::Because(cause) => cause.to_string(),
                 Due::Unusable => "the last one is gone, damaged or for other keys".to_owned(),
                 Due::Unsealed => "an earlier version wrote the last files".to_owned(),
+                Due::Doubted => "another member has the alarm CORRUPT".to_owned(),
             };
+            self.alarms[1] = self.alarms[0];
             let is_after_gap = due == Due::Because(Cause::Gap);
             self.events.push(Event::Full { piece: file.piece, cause, is_after_gap });
             self.is_beginning = false;

@@ -18,6 +18,8 @@ pub(super) enum Due {
     Unusable,
     /// A restore would need files of version 0.2, whose keys and checksums no member knows.
     Unsealed,
+    /// The newest one may be of a member with wrong data.
+    Doubted,
 }
 
 /// A full backup is due once the commands after the last one exceed this, and twice the state.
@@ -50,6 +52,8 @@ impl Keeper {
             && (view.is_marred || !view.has_keys(&newest.file) || !is_good(newest.file.index()))
         {
             Due::Unusable
+        } else if leads && facts.alarms > self.alarms[1] {
+            Due::Doubted
         } else if log_bytes > LOG_BYTES_MIN.max(facts.state_bytes.saturating_mul(2)) {
             Due::Because(Cause::Log)
         } else {
@@ -90,6 +94,7 @@ impl Keeper {
             file.seal.as_mut()?.kept = self.schedule.kept();
             Some(file)
         });
+        self.alarms[0] = facts.alarms;
         (self.view.planned, self.lanes[Work::Full].is_busy) = (file, file.is_some());
         self.lanes[Work::Full].allowance =
             LONG_JOB_MILLIS + facts.state_bytes / READ_BYTES_PER_MILLI;

@@ -47,7 +47,8 @@ impl History {
                 verified.compared = Some((full.piece.end, recorded));
             }
             Ok(_) => {
-                let cause = "the log up to it leads to another state than this full backup has";
+                let cause = "the log up to it leads to another state than this full backup has, so \
+                             it or the one before it is of a member with wrong data";
                 return Err(Error::Replay {
                     path: self.path(&full.piece),
                     index,

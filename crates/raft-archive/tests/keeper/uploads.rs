@@ -231,3 +231,14 @@ fn full_backups_that_the_store_keeps_and_does_not_return_become_rare() {
     member.pass(600);
     assert_eq!(member.fulls().len(), 10);
 }
+
+#[test]
+fn the_alarm_of_another_member_brings_one_full_backup_also_in_an_idle_cluster() {
+    let mut member = Member::new(10, keep(9, 0));
+    member.write("a", 15);
+    assert_eq!(member.fulls(), [0, 1]);
+    member.facts.alarms = 1;
+    member.pass(60);
+    assert_eq!(member.fulls(), [0, 1, 1]);
+    assert_has(&member.said(), "the alarm CORRUPT");
+}

@@ -11,6 +11,7 @@ pub(crate) mod peers;
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -85,6 +86,7 @@ impl Backups {
         facts.history = jobs::history_of(member);
         facts.state_bytes = member.store.bytes();
         facts.peers = member.backup_peers.facts(member);
+        facts.alarms = member.backup_peers.1.load(Ordering::Relaxed);
         let (name, system, cluster) =
             (&member.config.name, rustix::system::uname(), member.cluster_id);
         facts.origin =

@@ -1,6 +1,7 @@
 //! What members tell each other about backups, so that no single clock or flag decides.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -36,6 +37,8 @@ pub(crate) struct Told {
     retention_count: u64,
     #[prost(uint64, tag = "4")]
     retention_age: u64,
+    #[prost(bool, tag = "5")]
+    is_corrupt: bool,
 }
 
 impl Told {
@@ -47,13 +50,15 @@ impl Told {
             retention_count: backups.map_or(0, |it| it.config.retention.count as u64),
             retention_age: backups.map_or(0, |it| millis(it.config.retention.age)),
             clock: clock::unix_millis(),
+            is_corrupt: member.corrupt.is_set(),
         }
     }
 }
 
-/// The last answer of each other member, with its time on the monotonic clock.
+/// The last answer of each other member, with its time on the monotonic clock, and the number
+/// of times that one has raised the alarm CORRUPT.
 #[derive(Debug, Default)]
-pub(crate) struct Peers(Mutex<BTreeMap<NodeId, (Told, u64)>>);
+pub(crate) struct Peers(Mutex<BTreeMap<NodeId, (Told, u64)>>, pub(super) AtomicU64);
 
 impl Peers {
     pub(super) fn facts(&self, member: &Member) -> Vec<Option<Peer>> {
@@ -103,7 +108,10 @@ pub(super) async fn ask_all(member: &Member) {
         }));
     }
     while let Some(answer) = asked.join_next().await {
-        member.backup_peers.0.lock().extend(answer.ok().and_then(Result::ok).flatten());
+        let Ok(Ok(Some((node, (told, at))))) = answer else { continue };
+        let before = member.backup_peers.0.lock().insert(node, (told, at));
+        let is_news = told.is_corrupt && before.is_none_or(|it| !it.0.is_corrupt);
+        member.backup_peers.1.fetch_add(is_news.into(), Ordering::Relaxed);
     }
 }
 
