@@ -3,10 +3,12 @@
 
 pub(crate) mod apply;
 pub(crate) mod comparisons;
+pub(crate) mod description;
 pub(crate) mod disk_thread;
 pub(crate) mod executor;
 pub(crate) mod group_loop;
 pub(crate) mod isolated_source;
+pub(crate) mod knowledge;
 pub(crate) mod load;
 pub(crate) mod log_limit;
 pub(crate) mod peers;

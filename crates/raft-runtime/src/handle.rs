@@ -1,11 +1,11 @@
 //! What an application calls on a running group: proposals, reads, sessions and changes of members.
 
 pub(crate) mod change_codec;
-pub(crate) mod description;
 pub(crate) mod events;
 pub(crate) mod membership;
 pub(crate) mod propose;
 mod propose_all;
+mod questions;
 pub(crate) mod raft;
 pub(crate) mod session;
 mod versions;

@@ -78,6 +78,7 @@ mod lock;
 mod metrics;
 mod node;
 pub mod port;
+mod random;
 mod settings;
 mod shared;
 mod subjects;
@@ -128,6 +129,7 @@ struct Readme;
 /// feature `tls`, which the tests of the workspace enable.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/library/errors.md")]
+#[doc = include_str!("../../../docs/library/databases.md")]
 #[doc = include_str!("../../../docs/library/many-groups.md")]
 #[cfg_attr(feature = "tls", doc = include_str!("../../../docs/library/operating.md"))]
 struct Guide;

@@ -1,6 +1,5 @@
 //! Starts and stops a node: its storage, its threads, and its only group if it has just one.
 
 pub(crate) mod builder;
-pub(crate) mod knowledge;
 pub(crate) mod open;
 pub(crate) mod resources;

@@ -7,8 +7,8 @@
 /// sessions, and the check of types before a release.
 pub mod application {
     pub use raft_core::{
-        Awaited, EntryId, Fingerprint, InMemoryStateMachine, Index, SessionTag, SnapshotCursor,
-        SnapshotItems, SnapshotMeta, SnapshotSource, Splittable, Term,
+        Awaited, Durable, EntryId, Fingerprint, InMemoryStateMachine, Index, SessionTag,
+        SnapshotCursor, SnapshotItems, SnapshotMeta, SnapshotSource, Splittable, Term,
     };
 
     pub use crate::handle::session::Request;

@@ -25,7 +25,7 @@ use raft_core::codec::{decode_membership, put_varint};
 use raft_core::{
     Applied, Apply, Awaited, Capture, Checksum, Entry, EntryId, Execution, FatalError, Fingerprint,
     GroupId, Index, Payload, PayloadKind, Restore, SessionError, SessionTable, SessionTag,
-    SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Ticket,
+    SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotSource, Splittable, StateMachine, Ticket,
 };
 
 pub use self::position::newest_membership;
@@ -247,14 +247,18 @@ impl Applier {
     /// history. A state that refuses does not have it.
     #[doc(hidden)]
     pub fn cut(&mut self, id: EntryId, new: GroupId, at: &[u8]) -> Result<(), FatalError> {
-        let machine = self.machine.splittable().ok_or_else(|| FatalError::new(NOT_SPLITTABLE))?;
         // The later split proves that the earlier one has ended.
-        if self.splits.pending.take().is_some() {
-            machine.end_split()?;
+        if self.splits.pending.is_some() {
+            self.drop_part()?;
         }
-        if machine.begin_split(id, new, at)?.is_ok() {
-            machine.end_split()?;
-        }
+        let machine = self.machine.splittable().ok_or_else(|| FatalError::new(NOT_SPLITTABLE))?;
+        machine.begin_split(id, new, at)?.map_or(Ok(()), |()| self.drop_part())
+    }
+
+    /// Ends a split without an entry.
+    pub(crate) fn drop_part(&mut self) -> Result<(), FatalError> {
+        self.splits.pending = None;
+        self.machine.splittable().map_or(Ok(()), Splittable::end_split)?;
         self.machine.end_batch(self.applied())?;
         // A database is no longer that of its log.
         let records = self.records.as_mut().zip(self.machine.durable());

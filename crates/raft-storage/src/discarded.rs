@@ -192,17 +192,45 @@ impl Discarded {
         Ok(Self { group, history, last, unix_seconds, first: first.transpose()?, place })
     }
 
-    /// Loads the data into a state machine that has its initial state, and returns that as a backup
-    /// for `restore_group` or `bootstrap`. It blocks.
+    /// Loads the data into a state machine that has the initial state of this group, and returns
+    /// that as a backup for `restore_group` or `bootstrap`. It blocks.
     ///
     /// # Errors
     ///
     /// [`FatalError`] of the state machine, or if the copy cannot be read.
     pub fn load(&self, empty: impl StateMachine) -> Result<Box<dyn StateMachine>, FatalError> {
-        let mut applier = Applier::recovered(empty, None)?;
-        if applier.applied() != EntryId::ZERO {
-            return Err(FatalError::new("the state machine has data: give an empty one"));
+        let applier = self.replay(empty)?;
+        if let Some((_, split)) = applier.pending_split() {
+            return Err(FatalError::new(format!(
+                "the copy ends inside of the split to group {}: take both with `load_split`",
+                split.new
+            )));
         }
+        Ok(applier.into_machine())
+    }
+
+    /// As [`load`](Self::load), for a copy that ends inside of a split: the backups of this group
+    /// and of the new one, for which `new` is an empty state machine.
+    ///
+    /// # Errors
+    ///
+    /// As `load`, and if the copy does not end inside of a split.
+    pub fn load_split(
+        &self,
+        empty: impl StateMachine,
+        new: impl StateMachine,
+    ) -> Result<[Box<dyn StateMachine>; 2], FatalError> {
+        let (mut old, mut new) = (self.replay(empty)?, without_data(new)?);
+        let part = old.new_group()?.ok_or_else(|| FatalError::new("the copy has no split"))?;
+        let (id, manager) = (part.split.new, Arc::new(SnapshotManager::in_memory()));
+        let (first, _) = part.write(&manager)?;
+        new.load_snapshot(&first, &mut *manager.open_source(id, first.id)?)?;
+        old.drop_part()?;
+        Ok([old, new].map(Applier::into_machine))
+    }
+
+    fn replay(&self, empty: impl StateMachine) -> Result<Applier, FatalError> {
+        let mut applier = without_data(empty)?;
         let (manager, key, id) = &self.place;
         let mut source = manager.open_source(*key, *id)?;
         let mut items = SnapshotCursor::new(&mut *source);
@@ -219,8 +247,7 @@ impl Discarded {
                 applier.replay(&std::mem::take(&mut batch))?;
             }
         }
-        applier.replay(&batch)?;
-        Ok(applier.into_machine())
+        applier.replay(&batch).map(|()| applier)
     }
 
     /// Deletes the copy now. It blocks.
@@ -231,6 +258,14 @@ impl Discarded {
     pub fn delete(&self) -> Result<(), SnapshotError> {
         self.place.0.remove_group(self.place.1)
     }
+}
+
+fn without_data(machine: impl StateMachine) -> Result<Applier, FatalError> {
+    let applier = Applier::recovered(machine, None)?;
+    if applier.applied() != EntryId::ZERO {
+        return Err(FatalError::new("the state machine has data: give an empty one"));
+    }
+    Ok(applier)
 }
 
 impl fmt::Debug for Discarded {

@@ -8,13 +8,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use raft_core::{Fingerprint, Index, Time, Trouble};
+use raft_core::{Fingerprint, Index, NodeId, Time, Trouble};
 use raft_storage::{Applier, FIRST};
 use tokio::time::sleep;
 
 use crate::driver::pool::Pool;
 use crate::driver::running::Running;
-use crate::handle::raft::Raft;
 use crate::shared::input::Input;
 
 const FIRST_INDEX: u64 = 1024;
@@ -101,26 +100,30 @@ impl State {
             tokio::spawn(async move {
                 sleep(pause).await;
                 self.is_asking.store(false, Ordering::Release);
-                compare(Raft::new(running, pause)).await;
+                compare(&running).await;
             });
         }
     }
 }
 
-async fn compare(raft: Raft) -> Option<()> {
-    let peer = raft.leader().filter(|leader| *leader != raft.id())?;
-    let theirs = raft.describe(peer, false).await.ok()?;
+async fn compare(own: &Running) -> Option<()> {
+    let peer = NodeId::new(own.shared.leader.load(Ordering::Acquire))?;
+    if peer == own.id {
+        // The followers report a difference from now on.
+        return own.inputs.push(Input::Compared(None)).then_some(());
+    }
+    let theirs = own.describe(peer, false).await.ok()?;
     // A new field changes the fingerprint.
-    (theirs.version == raft.node.application_version).then_some(())?;
-    let (index, is_same) = raft.description(false).fingerprints.iter().rev().find_map(|ours| {
+    (theirs.version == own.application_version).then_some(())?;
+    let (index, is_same) = own.description(false).fingerprints.iter().rev().find_map(|ours| {
         theirs.fingerprints.iter().find(|it| it.0 == ours.0).map(|it| (it.0, it == ours))
     })?;
     let reason = format!(
-        "their states after entry {index} are not equal; make `apply` deterministic and the initial \
-         states equal, and then give the nodes with the wrong state an empty disk"
+        "their states after entry {index} are not equal; make `apply` deterministic and the \
+         initial states equal, and then give the nodes with the wrong state an empty disk"
     );
     let trouble = (!is_same).then(|| Box::new(Trouble::OtherState { peer, reason }));
-    raft.node.inputs.push(Input::Compared(trouble)).then_some(())
+    own.inputs.push(Input::Compared(trouble)).then_some(())
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use raft_net::{InboundHandler, Transport, TransportEvent};
 use raft_storage::NewGroup;
 use tokio::sync::{mpsc, watch};
 
+use crate::driver::knowledge::Knowledge;
 use crate::driver::load::Load;
 use crate::driver::peers::{Members, Peers};
 use crate::driver::running::Running;
@@ -19,7 +20,6 @@ use crate::driver::turns::Turns;
 use crate::driver::wakes::Wakes;
 use crate::error::Halted;
 use crate::lock::{Mutex, RwLock};
-use crate::node::knowledge::Knowledge;
 use crate::shared::input::{Input, panic_message};
 use crate::shared::input_queue::InputQueue;
 

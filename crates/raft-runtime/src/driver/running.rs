@@ -7,10 +7,10 @@ use raft_core::{GroupId, NodeId, RaftConfig};
 use raft_storage::Copies;
 use tokio::sync::watch;
 
+use crate::driver::knowledge::Knowledge;
+use crate::driver::knowledge::Types;
 use crate::error::End;
 use crate::metrics::Metrics;
-use crate::node::knowledge::Knowledge;
-use crate::node::open::Types;
 use crate::shared::group_state::Shared;
 use crate::shared::input_queue::InputQueue;
 use crate::telemetry::traces::Sampling;

@@ -11,13 +11,13 @@ use raft_net::{RequestError, RequestHandler};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::driver::description::Question;
 use crate::driver::registry::Registry;
 use crate::error::{ChangeError, TransferError};
 use crate::handle::change_codec::{
     decode_command, decode_request, decode_response, decode_version_request, encode_answer,
     encode_request, encode_response,
 };
-use crate::handle::description::Question;
 use crate::handle::raft::Raft;
 use crate::shared::input::Input;
 use crate::shared::pending::Refusal;

@@ -15,11 +15,11 @@ use raft_core::{Index, Payload, SessionTag};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use crate::driver::description::Question;
 use crate::error::WriteError;
-use crate::handle::description::Question;
 use crate::handle::raft::Raft;
 use crate::lock::Mutex;
-use crate::node::open::random_u64;
+use crate::random::random_u64;
 
 /// A client session: every command proposed through it is applied exactly once, even if the leader
 /// changes or answers are lost. Cheap to clone; clones share the session.
@@ -132,7 +132,8 @@ impl Raft {
     pub(super) async fn fetch_answer(&self, tag: SessionTag) -> Option<Bytes> {
         let question = Question::Answer { tag, applied: self.applied_index() };
         for node in self.membership().await.members().keys().filter(|node| **node != self.id()) {
-            if let Ok(answer) = self.ask(*node, question, self.node.timeouts.attempt_timeout).await
+            if let Ok(answer) =
+                self.node.ask(*node, question, self.node.timeouts.attempt_timeout).await
             {
                 return Some(answer);
             }
@@ -153,6 +154,14 @@ impl Raft {
         tag: SessionTag,
         command: impl Into<Bytes>,
     ) -> Result<Bytes, WriteError> {
+        let command = command.into();
+        // The log would take these for the start or the end of a session.
+        if tag.client == Index::ZERO {
+            return Err(WriteError::NoSession);
+        } else if tag.serial == 0 && !command.is_empty() {
+            let reason = "its tag has the serial 0, which ends a session: count from 1".to_owned();
+            return Err(WriteError::UnreadableCommand { reason });
+        }
         let payload = Payload::in_session(tag, command);
         Ok(self.submit(payload, Instant::now(), true).await?.bytes)
     }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use raft_core::{Index, NodeId};
-use raft_storage::operations::GroupFact;
+use raft_storage::operations::{Fact, GroupFact};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::driver::description::Undescribed;
 use crate::error::ReadError;
 use crate::handle::change_codec::encode_version_request;
-use crate::handle::description::Undescribed;
-use crate::handle::raft::Raft;
+use crate::handle::raft::{Consistency, Raft};
 
 /// A member that has not said its version is asked again after this many election timeouts.
 const SILENT_TIMEOUTS: u32 = 10;
@@ -50,7 +51,7 @@ impl Raft {
     /// [`ReadError::Stopped`] if the node stops first.
     pub async fn wait_for_version(&self, version: u32) -> Result<(), ReadError> {
         let mut ended = self.node.ended.clone();
-        while !self.has_reached(version).await {
+        while !(self.has_reached(version).await && self.confirms(version).await) {
             let pause = self.node.timeouts.retry_interval;
             // The timeout elapses unless the node has stopped.
             if timeout(pause, ended.wait_for(Option::is_some)).await.is_ok() {
@@ -59,6 +60,14 @@ impl Raft {
         }
         self.remember(GroupFact::Version(version)).await;
         Ok(())
+    }
+
+    /// Asks again with the present members, because a node that catches up knows earlier ones.
+    async fn confirms(&self, version: u32) -> bool {
+        let is_known = self.node.knowledge.catalog.lock().version(self.group()) >= version;
+        is_known
+            || self.barrier(Consistency::Linearizable).await.is_ok()
+                && self.has_reached(version).await
     }
 
     async fn has_reached(&self, version: u32) -> bool {
@@ -80,10 +89,10 @@ impl Raft {
         if !behind.iter().all(is_silent) {
             return false;
         }
-        let mut reached = self.description(false).reached;
+        let mut reached = self.node.description(false).reached;
         for node in others.into_iter().filter(|node| *node != self.id()) {
             if reached < version {
-                reached = self.describe(node, false).await.map_or(0, |it| it.reached);
+                reached = self.node.describe(node, false).await.map_or(0, |it| it.reached);
             }
         }
         reached >= version
@@ -105,9 +114,10 @@ impl Raft {
                 None => has_silent = true,
             }
         }
-        let mut names = !has_silent || self.description(false).names_sessions;
+        let mut names = !has_silent || self.node.description(false).names_sessions;
         for node in current {
-            names = names || self.describe(node, false).await.is_ok_and(|it| it.names_sessions);
+            names =
+                names || self.node.describe(node, false).await.is_ok_and(|it| it.names_sessions);
         }
         names &= membership.history().is_some() && membership.members().contains_key(&self.id());
         if names {
@@ -121,7 +131,7 @@ impl Raft {
         let peer = self.node.knowledge.peer(node);
         let mut peer = peer.lock().await;
         if peer.is_current.is_none() && peer.silent_until.is_none_or(|at| at <= Instant::now()) {
-            match self.describe(node, false).await {
+            match self.node.describe(node, false).await {
                 Ok(_) | Err(Undescribed::Absent) => peer.is_current = Some(true),
                 Err(Undescribed::Old) => peer.is_current = Some(false),
                 Err(Undescribed::NotSent | Undescribed::Silent) => {
@@ -131,5 +141,15 @@ impl Raft {
             }
         }
         peer.is_current
+    }
+
+    /// Stores a fact of this group, so that it is known after a restart with a member down.
+    async fn remember(&self, fact: GroupFact) {
+        let knowledge = std::sync::Arc::clone(&self.node.knowledge);
+        let is_news = !knowledge.catalog.lock().learn([Fact::Group(self.group(), fact)]).is_empty();
+        // A host saves the facts of its many groups together.
+        if is_news && self.node.metrics.group.is_none() {
+            drop(spawn_blocking(move || knowledge.try_save()).await);
+        }
     }
 }

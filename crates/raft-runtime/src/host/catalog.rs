@@ -15,7 +15,7 @@ use crate::host::deletion::Deletion;
 use crate::host::group_host::GroupHost;
 use crate::host::requests::{PAGE_BYTES, Request};
 use crate::host::survey::Introductions;
-use crate::node::open::random_u64;
+use crate::random::random_u64;
 use crate::shared::input::Input;
 
 /// The pause between two exchanges grows to this many election timeouts.
@@ -70,7 +70,7 @@ impl GroupHost {
             let Fact::Group(id, fact) = fact else { continue };
             let is_creation = |it: &&GroupFact| matches!(it, GroupFact::Created(_));
             if !is_creation(&&fact) {
-                groups.extend(catalog.splits(id).iter().map(|it| it.new).chain([id]));
+                groups.extend(catalog.family(id));
             } else if catalog.of(id).iter().filter(is_creation).count() > 1 {
                 tracing::error!(
                     group = %id,

@@ -55,8 +55,8 @@ impl GroupHost {
         self.create_on(groups.into_iter().collect(), checked_members(members)?, Awaited::All).await
     }
 
-    /// Like [`create_groups`](Self::create_groups), but it waits only for a majority of the members,
-    /// and of all known nodes. The others get the groups from their leaders when they are back.
+    /// Like [`create_groups`](Self::create_groups), but it waits only for a majority of the
+    /// members, and of all known nodes. The others get the groups when they are back.
     ///
     /// # Errors
     ///
@@ -121,10 +121,14 @@ impl GroupHost {
         let founders = Creation::founders(request.members.keys().copied());
         let creation = |id: &GroupId| Creation::of(&self.catalog(), *id, founders);
         request.groups.retain(|id| creation(id) != Creation::Ended);
+        let silent = self.ask_members(request, awaited, BTreeSet::new()).await?;
         // The members that answer may have lost the disks on which an earlier call has begun it.
-        let is_repeated = request.groups.iter().any(|id| creation(id) == Creation::Repeated);
-        let awaited = if is_repeated { Awaited::All } else { awaited };
-        self.ask_members(request, awaited, BTreeSet::new()).await?;
+        let mut earlier = Create { groups: Vec::new(), ..request.clone() };
+        let is_doubted =
+            |id: &mut GroupId| !silent.is_empty() && creation(id) == Creation::Repeated;
+        earlier.groups.extend(request.groups.extract_if(.., is_doubted));
+        self.ask_members(&mut earlier, Awaited::All, silent.clone()).await?;
+        request.groups.extend(earlier.groups);
         let mut taken: Vec<_> =
             request.groups.extract_if(.., |id| creation(id) == Creation::Taken).collect();
         if !request.groups.is_empty() {

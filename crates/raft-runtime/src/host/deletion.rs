@@ -79,7 +79,7 @@ impl GroupHost {
         let log = self.unblocked(move |host| host.stored(id)).await?;
         let own =
             newest_membership(&log, log.last.index).filter(|it| it.members().contains_key(&me));
-        let end = own.and_then(|it| last_member_leaves(id, it, log.last));
+        let end = own.and_then(|it| last_member_leaves(id, it, log.last, &self.catalog()));
         // A member that was down learns of the end only from the catalog.
         if !self.catalog().learn(end.clone()).is_empty() {
             self.unblocked(|host| host.registry().knowledge.save()).await?;

@@ -6,11 +6,11 @@ use super::requests::{
     Page, PageFormat, Request, Verdict, decode_failures, decode_groups, encode_failures,
     encode_groups,
 };
+use crate::driver::description::{Description, Question};
 use crate::handle::change_codec::{
     decode_command, decode_request, decode_response, decode_version_request, encode_command,
     encode_request, encode_response, encode_version_request,
 };
-use crate::handle::description::{Description, Question};
 
 /// Gives the input to each decoder.
 ///

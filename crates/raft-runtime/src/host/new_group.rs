@@ -229,6 +229,9 @@ impl GroupHost {
             nodes.add(*node, &member.address, false);
         }
         let survey = nodes.survey(&BTreeSet::new()).await;
+        if survey.catalog.has_outlived(split.new, split.history) {
+            return true;
+        }
         let replicas =
             survey.groups.get(&split.new).into_iter().flat_map(|it| it.replicas.values());
         let mut settled = replicas.filter(|it| it.is_settled).map(|it| &it.membership);

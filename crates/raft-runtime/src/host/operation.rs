@@ -19,7 +19,7 @@ use crate::host::group_host::GroupHost;
 use crate::host::requests::{Request, decode_failures};
 use crate::host::restore::Backup;
 use crate::host::survey::Introductions;
-use crate::node::open::random_u64;
+use crate::random::random_u64;
 
 /// A node that may get replicas. A pair of id and address converts into one.
 #[derive(Clone, Debug)]
@@ -200,8 +200,8 @@ impl GroupHost {
         )
     }
 
-    /// Ends a group, and deletes its replicas on all nodes, which keep [copies](Self::discarded) for
-    /// a day. It waits only until the members that do not answer are no majority; those delete
+    /// Ends a group, and deletes its replicas on all nodes, which keep [copies](Self::discarded)
+    /// for a day. It waits only until the members that do not answer are no majority; those delete
     /// their replicas when they are back. The id cannot be created again.
     pub fn delete_group(&self, id: GroupId) -> Operation {
         self.operation(Goal::Delete(id, false), None)
@@ -372,6 +372,12 @@ impl Operation {
         {
             needed.clear();
         }
+        // A group may have moved to nodes that no replica at hand names.
+        let needs_all = match &self.goal {
+            Goal::Restore(id, Backup::Unwritten(_)) => !survey.catalog.splits(*id).is_empty(),
+            goal => matches!(goal, Goal::Recover) && Planner::new(survey, places).would_replace(),
+        };
+        needed.extend(survey.catalog.nodes().map(|it| it.0).filter(|_| needs_all));
         needed.extend(places.keys().chain([&self.host.id()]));
         if let Goal::Drain(node) = &self.goal {
             needed.remove(node);

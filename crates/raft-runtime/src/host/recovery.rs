@@ -13,7 +13,8 @@ use crate::host::create::write;
 use crate::host::deletion::READ_BYTES;
 use crate::host::group_host::{GroupHost, Idle};
 use crate::host::managed::guarded;
-use crate::node::open::{random_u64, read_log, restore_state};
+use crate::node::open::{read_log, restore_state};
+use crate::random::random_u64;
 
 const NO_PROGRAM: StartError = StartError::Missing("function that makes state machines");
 
@@ -55,6 +56,9 @@ impl GroupHost {
         let new = group.with_applier(Applier::new_group).await.map_err(|it| it.to_string())?;
         let new = new.map_err(|it| it.to_string())?.filter(|it| it.split.new == id);
         let new = new.ok_or("the split has ended")?;
+        if self.catalog().has_outlived(id, new.split.history) {
+            return Err("it was deleted".to_owned());
+        }
         let (before, members) = (Some(new.split.history), group.membership().await);
         self.learn(vec![Fact::of_split(old, new.id, &new.split)])
             .await
@@ -87,6 +91,7 @@ impl GroupHost {
         let log = self.with_storage(move |storage| read_log(storage, id, types))??.restored;
         let opened = &self.inner.resources.opened;
         let mut applier = restore_state(state, opened, id, &log)?;
+        applier.part_from(&log).map_err(|error| StartError::Snapshot(error.to_string()))?;
         let mut next = log.covered().index.next();
         while next <= log.last.index {
             let range = next..log.last.index.next();

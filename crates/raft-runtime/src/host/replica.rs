@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::driver::group_loop::GroupLoop;
+use crate::driver::knowledge::Types;
 use crate::driver::registry::Typed;
 use crate::driver::snapshot_thread::GroupQueue;
 use crate::error::{End, Halted, StartError};
@@ -19,7 +20,7 @@ use crate::handle::raft::Raft;
 use crate::host::deletion::{Deletion, OwnData};
 use crate::host::group_host::{GroupHost, Idle};
 use crate::host::monitoring::lacks_vote;
-use crate::node::open::{NewApplier, Types, read_log, recover};
+use crate::node::open::{NewApplier, read_log, recover};
 use crate::node::resources::{close_group, new_queue};
 use crate::shared::input::Input;
 use crate::telemetry::event_log::Event;

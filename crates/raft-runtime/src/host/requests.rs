@@ -25,7 +25,7 @@ pub(super) enum Request {
     Split(Cut),
     /// Asks the leader of the old group whether its state has dropped the part.
     Verify(Cut),
-    /// Tells facts. Unless the catalog then has this digest, it asks for its facts from this one on.
+    /// Tells facts. Unless the catalog then has this digest, it asks for those from this one on.
     Exchange {
         digest: u64,
         from: u64,

@@ -29,6 +29,9 @@ impl Backup {
             Self::Failed(_) => return Ok(planner.survey.groups.get(&id).and_then(resume)),
             Self::Unwritten(state) => state,
         };
+        if !keeps_parts && planner.survey.has_lost_keys(id) {
+            return Ok(Some(Task::Conflict));
+        }
         let (beginning, splits) = match planner.before_restore(id, has_silent) {
             BeforeRestore::Splits(new) => {
                 return Err(OperationError::Invalid(

@@ -14,7 +14,7 @@ use crate::error::{OperationError, WriteError};
 use crate::handle::raft::{Consistency, Raft};
 use crate::host::group_host::GroupHost;
 use crate::host::requests::{Request, Verdict};
-use crate::node::open::random_u64;
+use crate::random::random_u64;
 
 const NO_HISTORY: &str = "it has to record its history and its disks first: upgrade all members, \
     and remove the settings that allow a downgrade or let wiped disks vote";

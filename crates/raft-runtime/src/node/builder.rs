@@ -13,11 +13,12 @@ use tokio::sync::{oneshot, watch};
 
 use crate::driver::executor::Executor;
 use crate::driver::group_loop::GroupLoop;
+use crate::driver::knowledge::Types;
 use crate::driver::registry::Registry;
 use crate::error::{End, Halted, StartError};
 use crate::handle::membership::leader_requests;
 use crate::handle::raft::Raft;
-use crate::node::open::{NewApplier, Types, open_storage, read_log, recover};
+use crate::node::open::{NewApplier, open_storage, read_log, recover};
 use crate::node::resources::{Opened, Resources, close_group, new_queue, spawn_host};
 use crate::shared::admission::Admission;
 

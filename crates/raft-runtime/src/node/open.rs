@@ -1,6 +1,5 @@
 //! Opens a storage and reads a group from it; creates storages from a state or from a survivor.
 
-use std::any::TypeId;
 use std::sync::Arc;
 
 use raft_core::{
@@ -12,22 +11,13 @@ use raft_storage::{
 };
 
 use crate::clock::Clock;
+use crate::driver::knowledge::Types;
 use crate::error::StartError;
 use crate::node::resources::{Opened, Recovered};
+use crate::random::random_u64;
 
 /// Makes the applier of a state machine, which has not looked at a log yet.
 pub(crate) type NewApplier = Box<dyn FnOnce() -> Applier + Send>;
-
-/// The types of a state and its commands; see [`Builder::replicate`](crate::Builder::replicate).
-#[derive(Debug)]
-pub(crate) struct Types {
-    pub(crate) id: fn() -> TypeId,
-    /// Rejects stored data of other types.
-    pub(crate) compare_stored: fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>,
-    pub(crate) describe: fn() -> Vec<u8>,
-    /// What this program would misread of a peer with that description, with or without its state.
-    pub(crate) difference: fn(&[u8], bool) -> Option<String>,
-}
 
 /// The log of a group, as the storage has it.
 pub(crate) struct StoredLog {
@@ -207,9 +197,4 @@ pub fn refound(
 fn new_incarnation() -> Result<Incarnation, StartError> {
     let number = u128::from(random_u64()?) << 64 | u128::from(random_u64()?);
     Ok(Incarnation::new(number))
-}
-
-pub(crate) fn random_u64() -> Result<u64, StartError> {
-    getrandom::u64()
-        .map_err(|error| StartError::System(format!("cannot get random numbers: {error}")))
 }

@@ -202,6 +202,7 @@ impl Resources {
         ended: watch::Receiver<Option<End>>,
         settings: &GroupSettings,
     ) -> Running {
+        self.registry.knowledge.types.lock().insert(settings.types.map(|it| (it.id)()));
         Running {
             id: settings.config.node_id(),
             group: group.id,

@@ -13,9 +13,9 @@ use raft_storage::{FIRST, Storage};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::driver::knowledge::Types;
 use crate::error::StartError;
 use crate::lock::Mutex;
-use crate::node::open::Types;
 use crate::typed::schema::Shape;
 use crate::typed::state::State;
 

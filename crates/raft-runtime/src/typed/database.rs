@@ -24,7 +24,7 @@ use crate::typed::encoding::{Encoding, Format};
 /// The node stores *records* in the database, in the transactions of the commands. By them it knows
 /// at a start which entries of which history the data holds, and what it has answered. So a
 /// database that is older or newer than the log, or of another group, never skips a command or
-/// answers a read. `docs/library/databases.md` has the rules, and `examples/sqlite.rs` a program.
+/// answers a read. `docs/library/databases.md` has the rules, and `examples/sqlite/` a program.
 ///
 /// An error of a method stops the replica, except for that of `view` in a read. An error that all
 /// nodes get alike, such as a violated constraint, belongs into the answer.

@@ -53,6 +53,19 @@ impl Applier {
         self.compare_with(log).map(|()| self)
     }
 
+    /// Prepares the replay of a whole log for a new history. Its last entries may never be
+    /// committed in the old one, so a database that gets them is rebuilt at its next start.
+    #[doc(hidden)]
+    pub fn part_from(&mut self, log: &Restored) -> Result<(), FatalError> {
+        let history = newest_membership(log, log.last.index).and_then(Membership::history);
+        let is_other = |it: &Records| it.lineage.history != history.map(History::id);
+        if self.unconfirmed().is_some() && self.records.as_deref().is_some_and(is_other) {
+            return Err(self.foreign("the log has another history"));
+        }
+        self.records.iter_mut().for_each(|it| it.is_apart = true);
+        Ok(())
+    }
+
     /// Deletes the data of a durable state machine. With copies, it first keeps data that the log
     /// cannot bring back.
     #[doc(hidden)]
@@ -76,6 +89,10 @@ impl Applier {
     pub(super) fn read_records(&mut self) -> Result<(), FatalError> {
         if let Some(machine) = self.machine.durable() {
             let records = Records::read(machine)?;
+            // Without a position, the replay would apply its commands once more.
+            if records.last == EntryId::ZERO && self.machine.applied() != EntryId::ZERO {
+                return Err(self.foreign("it has no records, which a durable one needs"));
+            }
             (self.held, self.is_unconfirmed) = (records.last, records.last != EntryId::ZERO);
             self.records = Some(Box::new(records));
         }
@@ -223,8 +240,8 @@ mod tests {
 
     use super::*;
 
-    /// A state machine that is only a position.
-    struct At(EntryId);
+    /// A state machine that is only a position, and may call itself durable.
+    struct At(EntryId, bool);
 
     impl StateMachine for At {
         fn apply(&mut self, _: EntryId, _: &[u8]) -> Result<Bytes, FatalError> {
@@ -242,6 +259,27 @@ mod tests {
         fn applied(&self) -> EntryId {
             self.0
         }
+        fn durable(&mut self) -> Option<&mut dyn raft_core::Durable> {
+            self.1.then_some(self)
+        }
+    }
+
+    impl raft_core::Durable for At {
+        fn records(&self) -> Result<Vec<(u64, Bytes)>, FatalError> {
+            Ok(Vec::new())
+        }
+        fn commit(&mut self, _: &[(u64, Option<Bytes>)], _: bool) -> Result<(), FatalError> {
+            Ok(())
+        }
+        fn delete(&mut self) -> Result<(), FatalError> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_state_machine_that_has_become_durable_is_refused_with_its_old_data() {
+        let error = Applier::recovered(At(id(1, 5), true), None).err().unwrap();
+        assert!(error.reason().contains("it has no records"), "{error}");
     }
 
     const fn id(term: u64, index: u64) -> EntryId {
@@ -255,7 +293,7 @@ mod tests {
         let terms = ids[..2].iter().map(|it| (it.index, it.term)).collect();
         let log = Restored { terms, last: ids[2], ..Restored::default() };
         let replay = |held| {
-            let mut applier = Applier::new(At(held)).with_verified_payloads(true);
+            let mut applier = Applier::new(At(held, false)).with_verified_payloads(true);
             applier.compare_with(&log).unwrap();
             applier.replay(&ids.map(|id| Entry { id, payload: Payload::no_op() })).ok()?;
             Some(applier.unconfirmed().is_some())

@@ -49,6 +49,8 @@ pub(super) struct Records {
     /// The entries whose answers each record has.
     batches: BTreeMap<u64, Vec<Index>>,
     swept: usize,
+    /// Whether the entries may be uncommitted, so that data which has them counts as incomplete.
+    pub(super) is_apart: bool,
 }
 
 impl Records {
@@ -125,6 +127,8 @@ impl Records {
         let key = position.0.index.get();
         if key <= self.last.index.get() {
             return Ok(());
+        } else if self.is_apart {
+            return machine.commit(&[(POSITION, Some(Bytes::new()))], false);
         }
         let mut changed = vec![self.position(position, sessions)];
         if self.batches.len() >= SWEPT_MIN.max(2 * self.swept) {

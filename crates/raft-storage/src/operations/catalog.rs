@@ -5,7 +5,7 @@
 
 mod codec;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
@@ -34,7 +34,7 @@ pub enum GroupFact {
     /// A replica of a history that replaces others has run.
     Begun(HistoryId),
     Split(Box<SplitFact>),
-    /// The state would agree to the split into this group again, so that its consent proves nothing.
+    /// The state would agree to the split into this group again, so its consent proves nothing.
     Repeatable(GroupId),
     /// The replicas of a history are to be deleted, unless they have later entries.
     Ended {
@@ -90,7 +90,7 @@ pub enum Standing {
         by: HistoryId,
         has_more: bool,
     },
-    /// It was split from this group, which has since begun a history that may have the part.
+    /// Its keys come from this group, which has since begun a history that may have them.
     Orphan {
         old: GroupId,
     },
@@ -234,7 +234,7 @@ impl Catalog {
     pub fn groups_with_retirements(&self) -> impl Iterator<Item = GroupId> {
         let retires = |it: &GroupFact| matches!(it, GroupFact::Begun(_) | GroupFact::Ended { .. });
         let direct = self.groups.iter().filter(move |(_, all)| all.iter().any(retires));
-        direct.flat_map(|(id, _)| self.splits(*id).into_iter().map(|it| it.new).chain([*id]))
+        direct.flat_map(|(id, _)| self.family(*id))
     }
 
     /// The fact that a node has this address now, or none; `None` if that is known.
@@ -259,6 +259,15 @@ impl Catalog {
     pub fn line_of(&self, group: GroupId) -> impl Iterator<Item = GroupId> {
         // Ids that were used again could make a circle.
         std::iter::successors(Some(group), |it| self.source_of(*it)).take(self.sources.len() + 1)
+    }
+
+    /// A group, those that were split from it, and so on.
+    pub fn family(&self, group: GroupId) -> BTreeSet<GroupId> {
+        let (mut open, mut all) = (vec![group], BTreeSet::from([group]));
+        while let Some(id) = open.pop() {
+            open.extend(self.splits(id).iter().map(|it| it.new).filter(|it| all.insert(*it)));
+        }
+        all
     }
 
     /// The splits of all histories of a group, in the order of their entries.
@@ -296,7 +305,7 @@ impl Catalog {
         // The histories that this one continues, and the replacements that began them.
         let (mut line, mut own) = (vec![history], Vec::new());
         while let Some(at) = others.iter().position(|it| line.contains(&Some(it.by))) {
- let it = others.swap_remove(at);
+            let it = others.swap_remove(at);
             line.extend(it.continues.then_some(it.old));
             own.push(it);
         }
@@ -308,7 +317,8 @@ impl Catalog {
             !is_named && !line.contains(&split.history) && both.any(is_recorded)
         };
         let splits = self.splits(group).into_iter();
-        let regained = splits.filter(|split| is_unknown(split) || own.iter().any(|it| it.may_have_part(split)));
+        let regained = splits
+            .filter(|split| is_unknown(split) || own.iter().any(|it| it.may_have_part(split)));
         regained.map(|it| it.new).collect()
     }
 
@@ -320,9 +330,17 @@ impl Catalog {
 
     /// Whether a group has ended, and no known history of it goes on.
     pub fn has_ended(&self, group: GroupId) -> bool {
-        let goes_on = |it: &GroupFact| matches!(it, GroupFact::Begun(it) if self.standing(group, Some(*it), EntryId::ZERO) == Standing::Current);
+        let is_current = |it| self.standing(group, Some(it), EntryId::ZERO) == Standing::Current;
+        let goes_on = |it: &GroupFact| matches!(it, GroupFact::Begun(it) if is_current(*it));
         let facts = self.of(group);
         facts.iter().any(|it| matches!(it, GroupFact::Ended { .. })) && !facts.iter().any(goes_on)
+    }
+
+    /// Whether the group of a split has begun and was deleted since, so that the split may end.
+    pub fn has_outlived(&self, new: GroupId, history: HistoryId) -> bool {
+        let standing = self.standing(new, Some(history), EntryId::ZERO);
+        self.has_ended(new)
+            && matches!(standing, Standing::Ended { .. } | Standing::Replaced { .. })
     }
 
     /// The standing of a replica, by its membership and its last entry.
@@ -352,14 +370,17 @@ impl Catalog {
         if let Some(it) = successors.max_by_key(|it| it.upto) {
             return Standing::Replaced { by: it.by, has_more: last > it.upto };
         }
-        let is_orphan = |old: &GroupId| {
-            let mut splits = self.splits(*old).into_iter();
-            let split = splits.find(|it| it.new == group && Some(it.new_history) == history);
-            split.is_some_and(|split| {
-                self.replacements(*old, true).any(|it| it.may_have_part(split))
-            })
-        };
-        let old = self.source_of(group).filter(is_orphan);
-        old.map_or(Standing::Current, |old| Standing::Orphan { old })
+        let mut new = (group, history);
+        for old in self.line_of(group).skip(1) {
+            let mut splits = self.splits(old).into_iter();
+            let Some(split) = splits.find(|it| (it.new, Some(it.new_history)) == new) else {
+                break;
+            };
+            if self.replacements(old, true).any(|it| it.may_have_part(split)) {
+                return Standing::Orphan { old };
+            }
+            new = (old, split.history);
+        }
+        Standing::Current
     }
 }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raft_core::{Change, ChangeRequest, GroupId, History, NodeId, Promotion};
 
+use super::recovery::is_in_doubt;
 use super::split::is_split_from;
 use super::{Group, Replica, Step, Survey};
 
@@ -84,9 +85,12 @@ impl<'a> Planner<'a> {
         let is_split = |old: GroupId, new: GroupId| {
             let group = |id| self.survey.groups.get(&id);
             group(old).is_some_and(|it| it.splits_to == Some(new))
-                || group(new).is_some_and(|it| it.leader.is_none() && it.history().is_some_and(|it| is_split_from(it, old)))
+                || group(new).is_some_and(|it| {
+                    it.leader.is_none() && it.history().is_some_and(|it| is_split_from(it, old))
+                })
         };
-        let conflicts: Vec<_> = plan.iter().filter(|it| *it.1 == Task::Conflict).map(|it| *it.0).collect();
+        let conflicts: Vec<_> =
+            plan.iter().filter(|it| *it.1 == Task::Conflict).map(|it| *it.0).collect();
         let mut waiting = plan.iter().filter(|it| *it.1 != Task::Conflict).map(|it| *it.0);
         waiting.find(|id| conflicts.iter().any(|it| is_split(*it, *id) || is_split(*id, *it)))
     }
@@ -136,7 +140,7 @@ impl<'a> Planner<'a> {
     pub fn drain(&self, node: NodeId) -> Plan {
         let mut loads = self.loads();
         loads.remove(&node);
-        self.for_member(node, |group| {
+        let mut plan = self.for_member(node, |group| {
             if let Some(task) = self.move_under_way(group, Some(node)) {
                 return Some(task);
             }
@@ -146,7 +150,13 @@ impl<'a> Planner<'a> {
             let Some((to, load)) = best else { return Some(Task::NoPlace) };
             *load += 1;
             Some(self.begin_move(group, node, *to))
-        })
+        });
+        // The directory of a drained node is deleted, and may have the only copy of these.
+        let is_needed = |it: &Group| it.retired.get(&node).is_some_and(|it| is_in_doubt(it.1));
+        for (id, _) in self.survey.groups.iter().filter(|it| is_needed(it.1)) {
+            plan.entry(*id).or_insert(Task::Conflict);
+        }
+        plan
     }
 
     /// Spreads the replicas over zones first, and then over nodes.

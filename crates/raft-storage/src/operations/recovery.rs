@@ -39,6 +39,12 @@ impl Planner<'_> {
         plan
     }
 
+    /// Whether a recovery would begin another history, for which it has to hear all known nodes.
+    pub fn would_replace(&self) -> bool {
+        let begins = |it: &(NodeId, Step)| matches!(it.1, Step::Stop | Step::Survive(_));
+        self.recover().values().any(|it| matches!(it, Task::Steps(it) if it.iter().any(begins)))
+    }
+
     fn recover_one(&self, id: GroupId, group: &Group, is_split_off: bool) -> Option<Task> {
         if group.membership.is_empty() && !group.retired.is_empty() {
             // The history that has replaced these may be lost, so they are the last copy.
@@ -56,7 +62,9 @@ impl Planner<'_> {
             !self.is_wiped(group, node) && group.replicas.get(&node).is_some_and(is_own)
         };
         let has_quorum = group.membership.is_empty() || group.membership.has_quorum(has_data);
-        if self.is_disputed(id, group, has_quorum) {
+        // The call that has ended the group may not have seen this history.
+        let has_ended = !has_quorum && self.survey.catalog.has_ended(id);
+        if has_ended || self.is_disputed(id, group, has_quorum) {
             Some(Task::Conflict)
         } else if has_quorum {
             // A replica with later entries than the survivor had may hold their only copy.
@@ -104,6 +112,15 @@ impl Planner<'_> {
         }
         if group.has_data() {
             return None;
+        }
+        let catalog = &self.survey.catalog;
+        let mut splits = catalog.splits(old).into_iter();
+        if splits.any(|it| it.new == new && catalog.has_outlived(new, it.new_history)) {
+            return None;
+        }
+        // The part has the keys of the groups that were split from the new one.
+        if self.survey.has_keys_of(new) {
+            return Some(Task::Conflict);
         }
         stop_all(&group).or_else(|| Some(Task::Steps(vec![(source.leader?, Step::BeginFrom(old))])))
     }
@@ -178,10 +195,12 @@ impl Planner<'_> {
         }
         // The survivor keeps the part of a split if no other group is known to have it.
         let catalog = &self.survey.catalog;
-        let missed = catalog.missed_splits(id, group.history(), best.last).map(|it| it.new);
-        let cuts: Vec<_> =
-            missed.filter(|new| self.survey.has_keys_of(*new) || catalog.has_ended(*new)).collect();
-        if !cuts.is_empty() && !best.has_catalog {
+        let missed = catalog.missed_splits(id, group.history(), best.last);
+        let missed: Vec<_> = missed.map(|it| it.new).collect();
+        let is_cut = |new: &GroupId| self.survey.has_keys_of(*new) || catalog.has_ended(*new);
+        let cuts: Vec<_> = missed.iter().copied().filter(is_cut).collect();
+        // A later cut could take a part with it that no other group has.
+        if !missed.starts_with(&cuts) || !cuts.is_empty() && !best.has_catalog {
             return Some(Task::Conflict);
         }
         let keeps_copy = self.keeps_copies || !best.has_catalog;
@@ -191,7 +210,7 @@ impl Planner<'_> {
 }
 
 /// Whether only a person can tell that a retired replica is not needed.
-const fn is_in_doubt(standing: Standing) -> bool {
+pub(super) const fn is_in_doubt(standing: Standing) -> bool {
     matches!(standing, Standing::Replaced { has_more: true, .. } | Standing::Orphan { .. })
 }
 

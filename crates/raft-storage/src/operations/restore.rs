@@ -15,7 +15,6 @@ use super::{
 
 const TERM_GAP_MAX: u64 = 10_000;
 
-
 /// A history that a node is about to begin.
 #[derive(Clone, Debug)]
 pub struct Beginning {
@@ -190,6 +189,10 @@ impl Planner<'_> {
             return Err(Task::Waits("it starts".to_owned()));
         }
         let known = group.all().filter(|(_, it)| !it.membership.is_empty());
+        // A first leader would give the group a history that no fact names.
+        if known.clone().any(|(_, it)| it.history().is_none()) {
+            stop_all(group).map_or(Ok(()), Err)?;
+        }
         let ended = |history| GroupFact::Ended {
             history,
             upto: EntryId::new(Term::new(u64::MAX), ALL),
@@ -211,10 +214,16 @@ impl Planner<'_> {
 }
 
 /// The fact that the last member of a group stores before it deletes its replica. A group that
-/// never had another member needs none.
-pub fn last_member_leaves(id: GroupId, membership: &Membership, last: EntryId) -> Option<Fact> {
+/// never had another member or history needs none.
+pub fn last_member_leaves(
+    id: GroupId,
+    membership: &Membership,
+    last: EntryId,
+    catalog: &Catalog,
+) -> Option<Fact> {
     let history = membership.history();
-    let is_first = membership.last_change() <= history.map(History::since).unwrap_or_default();
+    let is_first = membership.last_change() <= history.map(History::since).unwrap_or_default()
+        && history.is_none_or(|it| !catalog.of(id).contains(&GroupFact::Begun(it.id())));
     let ended =
         GroupFact::Ended { history: history.map(History::id), upto: last, keeps_copy: true };
     (membership.members().len() == 1 && !is_first).then_some(Fact::Group(id, ended))

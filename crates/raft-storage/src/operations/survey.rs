@@ -6,7 +6,9 @@ use raft_core::{
     EntryId, GroupId, History, HistoryId, Incarnation, Index, Membership, NodeId, Term,
 };
 
+use super::split::is_split_from;
 use super::{Catalog, SplitFact, Standing};
+use crate::FIRST;
 
 /// A replica, as its node describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -161,16 +163,7 @@ impl Survey {
 
     /// Whether a node that answers has data of a group, or of one that was split from it.
     pub(super) fn has_keys_of(&self, id: GroupId) -> bool {
-        let (mut open, mut seen) = (vec![id], BTreeSet::new());
-        while let Some(id) = open.pop() {
-            if self.groups.get(&id).is_some_and(Group::has_data) {
-                return true;
-            }
-            open.extend(
-                self.catalog.splits(id).iter().map(|it| it.new).filter(|it| seen.insert(*it)),
-            );
-        }
-        false
+        self.catalog.family(id).iter().any(|id| self.groups.get(id).is_some_and(Group::has_data))
     }
 
     /// Whether two histories of a group work, or two groups may serve the same of its keys.
@@ -187,7 +180,23 @@ impl Survey {
         let parts: BTreeMap<_, _> = histories.into_iter().map(|it| (it, regained(it))).collect();
         let has = |one: &SplitFact, other: &SplitFact| parts[&one.history].contains(&other.new);
         let is_twice = |one: &&SplitFact| splits.iter().any(|it| has(one, it) && has(it, one));
-        self.groups.get(&id).is_some_and(is_doubled) || parts.len() > 1 && splits.iter().any(is_twice)
+        self.groups.get(&id).is_some_and(|it| is_doubled(it) || self.splits_in_vain(id, it))
+            || parts.len() > 1 && splits.iter().any(is_twice)
+    }
+
+    /// Whether a group from which this one was split has got its keys back.
+    pub fn has_lost_keys(&self, id: GroupId) -> bool {
+        let line: Vec<_> = self.catalog.line_of(id).collect();
+        line.iter().zip(&line[1..]).any(|(new, old)| {
+            let group = self.groups.get(old).filter(|it| !it.membership.is_empty());
+            group.is_some_and(|it| self.catalog.regained_parts(*old, it.history()).contains(new))
+        })
+    }
+
+    /// Whether another call has taken the id to which a group splits, so the part cannot leave.
+    fn splits_in_vain(&self, id: GroupId, group: &Group) -> bool {
+        let new = group.splits_to.and_then(|new| self.groups.get(&new)?.membership.history());
+        new.is_some_and(|it| it.since().index <= FIRST.index && !is_split_from(it.id(), id))
     }
 
     pub fn answers(&self, node: NodeId) -> bool {

@@ -1,18 +1,18 @@
 //! A replica that has committed nothing yet takes entries only from a leader with its types and
 //! its backup. Later, its disk knows the types, and fingerprints are compared.
 
-use std::any::TypeId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raft_core::{Body, FatalError, History, Index, Message, NodeId, RaftNode, Time, Trouble};
 use raft_storage::FIRST;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::GroupLoop;
+use crate::driver::description::{Description, Undescribed};
+use crate::driver::knowledge::Types;
+use crate::driver::running::Running;
 use crate::error::Halted;
-use crate::handle::description::{Description, Undescribed};
-use crate::handle::raft::Raft;
 use crate::shared::input::{Input, Likeness};
 
 /// The messages of a peer that are held while it is asked. It sends further ones again.
@@ -71,15 +71,11 @@ impl GroupLoop {
                 held.extend((held.len() < HELD_MAX).then_some(message));
             }
             None if leads => {
-                let raft = Raft::new(Arc::clone(&self.running), self.busy_wait_max);
-                let known = raft.node.knowledge.peer(from);
-                if known.try_lock().is_ok_and(|it| raft.is_alike(&it.same_types)) {
-                    return Some(message);
-                }
+                let own = Arc::clone(&self.running);
                 newcomer.peers.insert(from, Peer::Asked(vec![message]));
                 tokio::spawn(async move {
-                    let likeness = raft.meet(from).await;
-                    raft.node.inputs.push(Input::Met(from, likeness));
+                    let likeness = own.meet(from).await;
+                    own.inputs.push(Input::Met(from, likeness));
                 });
             }
             Some(Peer::Asked(_) | Peer::Same) | None => return Some(message),
@@ -116,27 +112,23 @@ impl GroupLoop {
     }
 }
 
-impl Raft {
+impl Running {
     fn first_fingerprint(&self) -> Option<u64> {
-        first_fingerprint(&self.node.shared.health.fingerprints.lock())
-    }
-
-    /// Whether a peer that shares these types need not be asked.
-    fn is_alike(&self, same_types: &BTreeSet<TypeId>) -> bool {
-        self.first_fingerprint().is_none()
-            && self.node.types.is_none_or(|it| same_types.contains(&(it.id)()))
+        first_fingerprint(&self.shared.health.fingerprints.lock())
     }
 
     async fn meet(&self, node: NodeId) -> Likeness {
-        let peer = self.node.knowledge.peer(node);
+        let (heard_at, peer) = (Instant::now(), self.knowledge.peer(node));
         let mut peer = peer.lock().await;
-        if self.is_alike(&peer.same_types) {
+        // One answer counts for all groups that the peer had started when it was asked.
+        let is_known = |it: &Types| peer.same_types.get(&(it.id)()) > Some(&heard_at);
+        if self.first_fingerprint().is_none() && self.types.is_none_or(is_known) {
             return Likeness::Same;
         }
-        let mut answer = self.describe(node, true).await;
+        let (asked_at, mut answer) = (Instant::now(), self.describe(node, true).await);
         for _ in 1..ATTEMPTS_MAX {
             if answer == Err(Undescribed::NotSent) {
-                sleep(self.node.timeouts.retry_interval).await;
+                sleep(self.timeouts.retry_interval).await;
                 answer = self.describe(node, true).await;
             }
         }
@@ -145,17 +137,18 @@ impl Raft {
             Err(Undescribed::NotSent | Undescribed::Old) => Description::default(),
             Err(Undescribed::Silent | Undescribed::Absent) => return Likeness::Unknown,
         };
-        if let Some(types) = self.node.types {
+        if let Some(types) = self.types {
             if let Some(difference) = (types.difference)(&theirs.types, theirs.has_snapshot) {
                 return Likeness::Differs(format!(
                     "{difference}; run a program that can read the data of the group"
                 ));
             }
-            let is_same = (types.difference)(&theirs.types, true).is_none();
-            peer.same_types.extend(is_same.then(types.id));
+            if !theirs.has_other_types && (types.difference)(&theirs.types, true).is_none() {
+                peer.same_types.insert((types.id)(), asked_at);
+            }
         }
         let both = self.first_fingerprint().zip(first_fingerprint(&theirs.fingerprints));
-        if theirs.version == self.node.application_version && both.is_some_and(|(a, b)| a != b) {
+        if theirs.version == self.application_version && both.is_some_and(|(a, b)| a != b) {
             return Likeness::Differs(
                 "they were bootstrapped with different states: bootstrap the node with the wrong \
                  one again, on an empty disk"

@@ -159,6 +159,7 @@ impl World {
                 }
                 Ok(SplitPlan::Verify(_) | SplitPlan::Done) | Err(_) => (cut.old, None),
             },
+            Goal::Restore(id, _) if survey.has_lost_keys(id) => (id, Some(Task::Conflict)),
             Goal::Restore(id, shard) => match planner.before_restore(id, false) {
                 BeforeRestore::Splits(_) => (id, None),
                 BeforeRestore::Waits(task) => (id, Some(task)),

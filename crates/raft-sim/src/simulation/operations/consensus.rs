@@ -171,7 +171,8 @@ impl World {
             let has_begun = |it: &(NodeId, GroupId, &Replica)| {
                 it.1 == split.new && split.may_end(&it.2.membership, it.2.last.index)
             };
-            if self.replicas().filter(has_begun).any(|it| self.reaches(node, it.0)) {
+            let is_over = self.nodes[&node].catalog.has_outlived(split.new, split.history);
+            if is_over || self.replicas().filter(has_begun).any(|it| self.reaches(node, it.0)) {
                 self.commit(node, id, |it| it.shard.pending = None);
             }
         }

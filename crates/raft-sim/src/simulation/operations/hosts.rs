@@ -1,4 +1,4 @@
-//! What a host does with its catalog and with the steps of callers, and the checks of each deletion.
+//! What a host does with its catalog and with the steps of callers, and the checks of deletions.
 
 use std::collections::BTreeSet;
 
@@ -187,7 +187,7 @@ impl World {
             return Ok(());
         };
         let (entry, split, part) = *pending;
-        if split.new != id {
+        if split.new != id || self.nodes[&node].catalog.has_outlived(id, split.history) {
             return Ok(());
         }
         self.record(node, [Fact::of_split(old, entry, &split)])?;
@@ -270,7 +270,8 @@ impl World {
         let history = own.history().expect("each replica has a history");
         self.condemned.insert(history);
         self.ended.insert(history, self.nodes[&node].disk);
-        self.record(node, last_member_leaves(id, &own.membership, own.last))?;
+        let end = last_member_leaves(id, &own.membership, own.last, &self.nodes[&node].catalog);
+        self.record(node, end)?;
         self.discard(node, id, None).map(|()| true)
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raft_core::{Incarnation, Member, Membership, Term};
 
 use super::*;
-use crate::operations::{Catalog, Places, Survey};
+use crate::operations::{Catalog, Fact, Places, SplitFact, Survey};
 
 const OLD: HistoryId = HistoryId::new(1);
 const NEW: HistoryId = HistoryId::new(2);
@@ -111,4 +111,41 @@ fn a_group_whose_latest_history_has_a_quorum_is_not_stopped() {
         let holds = |node| replicas.get(&node).is_some_and(|it| it.history() == latest.history());
         assert!(!latest.membership.has_quorum(holds), "{replicas:?}");
     }
+}
+
+#[test]
+fn a_survivor_that_missed_a_split_of_a_lost_group_drops_no_later_part() {
+    let (me, groups) = (nodes()[0], [1, 2, 3].map(GroupId::new));
+    let (disk, survivor) = answers(me).swap_remove(3).unwrap();
+    let mut catalog = Catalog::default();
+    catalog.learn([(groups[1], 6), (groups[2], 7)].map(|(new, index)| {
+        let (history, id, at) = (Some(OLD), entry(3, index), Bytes::new());
+        let split = SplitFact { history, id, new, new_history: NEW, at };
+        Fact::Group(groups[0], GroupFact::Split(Box::new(split)))
+    }));
+    let is_conflict = |alive: GroupId| {
+        let replicas = [groups[0], alive].map(|id| (id, [(me, survivor.clone())].into()));
+        let survey = Survey::new([(me, disk)].into(), replicas.into(), catalog.clone());
+        Planner::new(&survey, &Places::new()).recover()[&groups[0]] == Task::Conflict
+    };
+    assert_eq!([groups[1], groups[2]].map(is_conflict), [false, true]);
+}
+
+#[test]
+fn a_survivor_inside_of_a_split_does_not_begin_a_group_that_was_deleted_since() {
+    let (me, [old, new]) = (nodes()[0], [1, 2].map(GroupId::new));
+    let (disk, leader) = answers(me).swap_remove(5).unwrap();
+    let leader = Replica { splits_to: Some(new), has_written: true, ..leader };
+    let (history, id, at) = (Some(OLD), leader.last, Bytes::new());
+    let split = SplitFact { history, id, new, new_history: NEW, at };
+    let ended = GroupFact::Ended { history: Some(NEW), upto: SINCE, keeps_copy: true };
+    let mut catalog = Catalog::default();
+    let facts = [Fact::Group(old, GroupFact::Split(Box::new(split))), Fact::Group(new, ended)];
+    let begins = facts.map(|fact| {
+        catalog.learn([fact]);
+        let replicas = [(old, [(me, leader.clone())].into())].into();
+        let survey = Survey::new([(me, disk)].into(), replicas, catalog.clone());
+        Planner::new(&survey, &Places::new()).recover().contains_key(&new)
+    });
+    assert_eq!(begins, [true, false]);
 }

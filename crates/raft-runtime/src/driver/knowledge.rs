@@ -4,7 +4,7 @@ use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 
-use raft_core::NodeId;
+use raft_core::{GroupId, NodeId, Restored};
 use raft_storage::Storage;
 use raft_storage::operations::{Catalog, Fact};
 use tokio::time::Instant;
@@ -18,9 +18,22 @@ pub(crate) struct Knowledge {
     pub(crate) catalog: Mutex<Catalog>,
     /// The digest of the catalog on the disk. The lock is held during a write.
     saved: Mutex<u64>,
-    pub(super) disk: OnceLock<Weak<Disk>>,
+    pub(crate) disk: OnceLock<Weak<Disk>>,
+    /// The states of the groups that this process has started; `None` for those without types.
+    pub(crate) types: Mutex<BTreeSet<Option<TypeId>>>,
     /// A task holds the inner lock while it asks, so that a thousand groups ask once.
     peers: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<PeerProgram>>>>,
+}
+
+/// The types of a state and its commands; see [`Builder::replicate`](crate::Builder::replicate).
+#[derive(Debug)]
+pub(crate) struct Types {
+    pub(crate) id: fn() -> TypeId,
+    /// Rejects stored data of other types.
+    pub(crate) compare_stored: fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>,
+    pub(crate) describe: fn() -> Vec<u8>,
+    /// What this program would misread of a peer with that description, with or without its state.
+    pub(crate) difference: fn(&[u8], bool) -> Option<String>,
 }
 
 /// What is known of the process that runs on a peer.
@@ -32,12 +45,12 @@ pub(crate) struct PeerProgram {
     pub(crate) silent_until: Option<Instant>,
     /// It has let an exchange of catalogs time out, and is left out of those until this time.
     pub(crate) quiet_until: Option<Instant>,
-    /// The states of this node whose types it shares.
-    pub(crate) same_types: BTreeSet<TypeId>,
+    /// The states of this node whose types all its groups shared at a time.
+    pub(crate) same_types: BTreeMap<TypeId, Instant>,
 }
 
 impl Knowledge {
-    pub(super) fn read(&self, storage: &dyn Storage) -> Result<(), StartError> {
+    pub(crate) fn read(&self, storage: &dyn Storage) -> Result<(), StartError> {
         let stored = storage.catalog().map_err(StartError::Storage)?.unwrap_or_default();
         let mut catalog = self.catalog.lock();
         catalog.learn(Fact::decode_all(stored.into()).unwrap_or_default());

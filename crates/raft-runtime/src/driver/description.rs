@@ -7,11 +7,10 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
 use raft_core::{GroupId, Index, NodeId, SessionTag};
 use raft_net::RequestError;
-use raft_storage::operations::{Fact, GroupFact};
-use tokio::task::spawn_blocking;
+use raft_storage::operations::GroupFact;
 use tokio::time::timeout;
 
-use crate::handle::raft::Raft;
+use crate::driver::running::Running;
 
 const DESCRIBE: u8 = 6;
 const ANSWER: u8 = 7;
@@ -36,6 +35,8 @@ pub(crate) struct Description {
     pub(crate) reached: u32,
     pub(crate) names_sessions: bool,
     pub(crate) has_snapshot: bool,
+    /// Whether the groups that its node has started have states of several types.
+    pub(crate) has_other_types: bool,
     pub(crate) fingerprints: Vec<(Index, u64)>,
     pub(crate) types: Bytes,
 }
@@ -76,18 +77,6 @@ impl Question {
         let tag = SessionTag { client: Index::new(next()?), serial: next()?, answered: 0 };
         Some((group, Self::Answer { tag, applied: Index::new(next()?) }))
     }
-
-    /// The response: 1 and the content, or 0.
-    pub(crate) async fn serve(self, raft: Option<Raft>) -> Bytes {
-        let content = match (self, raft) {
-            (Self::Describe { with_types }, Some(raft)) => {
-                Some(raft.description(with_types).encode())
-            }
-            (Self::Answer { tag, applied }, Some(raft)) => raft.kept_answer(tag, applied).await,
-            (_, None) => None,
-        };
-        [&[content.is_some().into()], &content.unwrap_or_default()[..]].concat().into()
-    }
 }
 
 impl Description {
@@ -95,7 +84,8 @@ impl Description {
         let mut out = BytesMut::new();
         out.put_u32_le(self.version);
         out.put_u32_le(self.reached);
-        out.put_u8(u8::from(self.names_sessions) | u8::from(self.has_snapshot) << 1);
+        let flags = [self.names_sessions, self.has_snapshot, self.has_other_types];
+        out.put_u8(flags.iter().rfold(0, |bits, flag| bits << 1 | u8::from(*flag)));
         put_varint(&mut out, self.fingerprints.len() as u64);
         for (index, fingerprint) in &self.fingerprints {
             put_varint(&mut out, index.get());
@@ -112,37 +102,38 @@ impl Description {
         let fingerprints = (0..it.count("fingerprints", 9)?)
             .map(|_| Ok((Index::new(it.varint("index")?), it.u64("fingerprint")?)))
             .collect::<Result<_, _>>()?;
-        let [names_sessions, has_snapshot] = [1, 2].map(|bit| flags & bit != 0);
+        let [names_sessions, has_snapshot, has_other_types] = [1, 2, 4].map(|bit| flags & bit != 0);
         let types = it.bytes("types")?;
-        Ok(Self { version, reached, names_sessions, has_snapshot, fingerprints, types })
+        Ok(Self {
+            version,
+            reached,
+            names_sessions,
+            has_snapshot,
+            has_other_types,
+            fingerprints,
+            types,
+        })
     }
 }
 
-impl Raft {
+impl Running {
     pub(crate) fn description(&self, with_types: bool) -> Description {
-        let (node, group) = (&self.node, self.group());
-        let mut announced = node.metrics.transport.application_versions();
-        announced.insert(self.id(), node.application_version);
-        let members = node.shared.status.borrow().membership.clone();
+        let mut announced = self.metrics.transport.application_versions();
+        announced.insert(self.id, self.application_version);
+        let members = self.shared.status.borrow().membership.clone();
         let seen = members.members().keys().map(|it| announced.get(it).copied().unwrap_or(0)).min();
-        let types = node.types.filter(|_| with_types).map(|it| (it.describe)());
-        let catalog = node.knowledge.catalog.lock();
+        let is_member = members.members().contains_key(&self.id);
+        let types = self.types.filter(|_| with_types).map(|it| (it.describe)());
+        let catalog = self.knowledge.catalog.lock();
         Description {
-            version: node.application_version,
-            reached: catalog.version(group).max(seen.unwrap_or(0)),
-            names_sessions: catalog.of(group).contains(&GroupFact::NamesSessions),
-            has_snapshot: with_types && !node.metrics.snapshots.list_of(group).is_empty(),
-            fingerprints: node.shared.health.fingerprints.lock().clone(),
+            version: self.application_version,
+            reached: catalog.version(self.group).max(seen.filter(|_| is_member).unwrap_or(0)),
+            names_sessions: catalog.of(self.group).contains(&GroupFact::NamesSessions),
+            has_snapshot: with_types && !self.metrics.snapshots.list_of(self.group).is_empty(),
+            has_other_types: self.knowledge.types.lock().len() > 1,
+            fingerprints: self.shared.health.fingerprints.lock().clone(),
             types: types.unwrap_or_default().into(),
         }
-    }
-
-    async fn kept_answer(&self, tag: SessionTag, applied: Index) -> Option<Bytes> {
-        timeout(self.node.timeouts.handover_timeout, self.wait_applied(applied))
-            .await
-            .ok()?
-            .ok()?;
-        self.with_applier(move |applier| applier.kept_answer(tag)).await.ok()?
     }
 
     pub(crate) async fn ask(
@@ -151,7 +142,7 @@ impl Raft {
         question: Question,
         limit: Duration,
     ) -> Result<Bytes, Undescribed> {
-        let asked = self.node.metrics.transport.request(node, question.encode(self.group()));
+        let asked = self.metrics.transport.request(node, question.encode(self.group));
         match timeout(limit, asked).await {
             Ok(Ok(bytes)) if bytes.is_empty() => Err(Undescribed::Old),
             Ok(Ok(bytes)) if bytes[0] == 1 => Ok(bytes.slice(1..)),
@@ -166,18 +157,8 @@ impl Raft {
         node: NodeId,
         with_types: bool,
     ) -> Result<Description, Undescribed> {
-        let limit = self.node.timeouts.handover_timeout;
+        let limit = self.timeouts.handover_timeout;
         let bytes = self.ask(node, Question::Describe { with_types }, limit).await?;
         Description::decode(bytes).map_err(|_| Undescribed::Absent)
-    }
-
-    /// Stores a fact of this group, so that it is known after a restart with a member down.
-    pub(super) async fn remember(&self, fact: GroupFact) {
-        let knowledge = std::sync::Arc::clone(&self.node.knowledge);
-        let is_news = !knowledge.catalog.lock().learn([Fact::Group(self.group(), fact)]).is_empty();
-        // A host saves the facts of its many groups together.
-        if is_news && self.node.metrics.group.is_none() {
-            drop(spawn_blocking(move || knowledge.try_save()).await);
-        }
     }
 }
