@@ -1,5 +1,7 @@
 //! Hosts that run their groups by themselves, with files.
 
+mod catalog;
+mod databases;
 mod isolation;
 mod operations;
 mod recovery;

@@ -4,6 +4,7 @@
 
 mod broken_link;
 mod cluster;
+mod differences;
 mod durable;
 mod encodings;
 mod events;

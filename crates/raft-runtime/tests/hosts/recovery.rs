@@ -6,7 +6,7 @@ use raft_runtime::{
 
 use super::*;
 
-fn backup(word: &str) -> TypedStateMachine<Word> {
+pub(super) fn backup(word: &str) -> TypedStateMachine<Word> {
     TypedStateMachine::new(Word(word.into()))
 }
 
@@ -53,7 +53,7 @@ async fn groups_continue_from_a_survivor_and_lost_nodes_that_return_change_nothi
 
     cluster.start(2).await;
     cluster.start(3).await;
-    cluster.write(2, 1, "of the old history").await;
+    until(async || (cluster[2].counts().running == 0).then_some(())).await;
     cluster.check_numbers(4).await;
     cluster.end().await;
 }
@@ -123,7 +123,8 @@ async fn a_replica_that_returns_with_a_later_term_does_not_replace_the_restored_
     cluster.write(4, 1, "new").await;
 
     cluster.start(2).await;
-    in_time(cluster[1].recover().without([node(3)])).await.unwrap();
+    let ended = in_time(cluster[1].recover().without([node(3)])).await;
+    assert_eq!(ended, Err(OperationError::Conflict(vec![id])));
     assert_eq!(cluster.read(1, 1).await, "new");
     assert!(cluster[2].groups().unwrap().contains(&id), "it has the only copy of its entries");
     cluster.end().await;

@@ -125,6 +125,7 @@ macro_rules! state {
 state!(First, 0, FirstCommand: Add);
 state!(Other, 0, OtherCommand: Subtract);
 state!(Users, 2, UserCommand: Add, Ban);
+state!(EarlierUsers, 1, EarlierCommand: Add, Ban);
 state!(Orders, 1, OrderCommand: Add, Cancel);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -160,7 +161,7 @@ async fn each_group_has_the_version_of_its_state() {
         .insert(1, cluster.builder(1).start_groups(|it| it.state(Users(0))).await.unwrap());
     cluster
         .hosts
-        .insert(2, cluster.builder(2).start_groups(|it| it.state(Orders(0))).await.unwrap());
+        .insert(2, cluster.builder(2).start_groups(|it| it.state(EarlierUsers(0))).await.unwrap());
     in_time(cluster[1].create_groups([id], nodes(&[1, 2]))).await.unwrap();
     let group = cluster[1].raft(id).unwrap();
     in_time(group.wait_for_version(1)).await.unwrap();

@@ -1,6 +1,6 @@
 //! A part of a group becomes a new group.
 
-use raft_runtime::{GroupState, OperationError, SessionTag, TypedStateMachine};
+use raft_runtime::{GroupState, OperationError, SessionTag, StateMachine, TypedStateMachine};
 
 use super::*;
 
@@ -274,5 +274,17 @@ async fn an_id_that_a_split_has_claimed_is_refused_before_any_group_is_created()
     let error = created.unwrap_err().to_string();
     assert!(error.contains("a split has claimed the id"), "{error}");
     assert_eq!(cluster[1].groups().unwrap(), [OLD]);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_copy_of_a_replica_inside_of_a_split_gives_both_parts() {
+    let cluster = stuck_in_the_middle(3).await;
+    cluster[1].discard(OLD).await.unwrap();
+    let (copy, empty) = (cluster[1].discarded().unwrap().remove(0), Word::default);
+    let empty = || TypedStateMachine::new(empty());
+    assert!(copy.load(empty()).err().unwrap().reason().contains("load_split"));
+    let expected = ["head", "tail"].map(|it| TypedStateMachine::new(Word(it.into())).digest());
+    assert_eq!(copy.load_split(empty(), empty()).unwrap().map(|it| it.digest()), expected);
     cluster.end().await;
 }

@@ -1,0 +1,181 @@
+//! Replicas that differ are noticed, and equal ones raise no alarm.
+
+#![cfg(feature = "serde")]
+#![expect(clippy::disallowed_types, reason = "programs have hash maps")]
+
+use std::collections::HashMap;
+
+use raft_runtime::Consistency::Linearizable;
+use raft_runtime::{
+    Builder, FileStorage, Index, Loopback, MemoryStorage, NodeId, Outcome, Raft, RaftConfig,
+    Replicated, SessionTag, State, Trouble, TypedStateMachine, WriteError, bootstrap,
+};
+use serde::{Deserialize, Serialize};
+
+/// Counters, and a step that each command adds, which a test can make unequal.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Counters(HashMap<u8, u64>, #[serde(skip)] u64);
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Add(u8),
+}
+
+impl State for Counters {
+    type Command = Command;
+    type Answer = ();
+
+    fn apply(&mut self, Command::Add(key): Command) {
+        *self.0.entry(key).or_default() += 1 + self.1;
+    }
+}
+
+/// A later release whose first variant is another one.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Reordered(HashMap<u8, u64>);
+
+#[derive(Serialize, Deserialize)]
+enum LaterCommand {
+    Remove(u8),
+    Add(u8),
+}
+
+impl State for Reordered {
+    type Command = LaterCommand;
+    type Answer = ();
+
+    fn apply(&mut self, _: LaterCommand) {}
+}
+
+fn config(id: u64, count: u64) -> RaftConfig {
+    let mut config = RaftConfig::new(id, (1..=count).filter(|it| *it != id).collect());
+    config.snapshots.entries = 20;
+    config
+}
+
+fn builder(network: &Loopback, config: RaftConfig) -> Builder {
+    Raft::builder(config).storage(MemoryStorage::new()).transport(network.join())
+}
+
+fn differs(node: &Raft) -> bool {
+    node.troubles().iter().any(|it| matches!(it, Trouble::OtherState { .. }))
+}
+
+async fn end(nodes: &[Replicated<Counters>]) {
+    for node in nodes {
+        node.raft().shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn a_state_that_is_not_deterministic_is_reported_and_equal_hash_maps_are_not() {
+    let network = Loopback::network();
+    let nodes = [(1, 0), (2, 0), (3, 1)].map(|(id, step)| {
+        builder(&network, config(id, 3)).replicate(Counters(HashMap::new(), step)).unwrap()
+    });
+    nodes[2].raft().avoid_leading(true);
+    for key in (0..50).cycle().take_while(|_| !differs(nodes[2].raft())) {
+        nodes[0].propose(Command::Add(key)).await.unwrap();
+    }
+    let blames_third =
+        |it: &Trouble| matches!(it, Trouble::OtherState { peer, .. } if peer.get() == 3);
+    assert!(nodes[..2].iter().flat_map(|it| it.raft().troubles()).all(|it| blames_third(&it)));
+    end(&nodes).await;
+}
+
+#[tokio::test]
+async fn a_new_node_that_would_misread_the_commands_stops_and_gets_no_vote() {
+    let network = Loopback::network();
+    let first = builder(&network, config(1, 1)).replicate(Counters::default()).unwrap();
+    first.propose(Command::Add(1)).await.unwrap();
+    let new = builder(&network, RaftConfig::join(2)).replicate(Reordered::default()).unwrap();
+    let id = NodeId::new(2).unwrap();
+    first.raft().add_member(id, "n2").await.unwrap();
+    new.raft().stopped().await.unwrap_err();
+    let reason = new.raft().stop_reason().unwrap();
+    assert!(reason.contains("\"Add\"") && reason.contains("\"Remove\""), "{reason}");
+    assert!(!first.raft().membership().await.is_voter(id));
+    end(&[first]).await;
+}
+
+#[tokio::test]
+async fn backups_with_the_same_bytes_in_another_order_form_no_group() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let nodes = [(1, [70, 30]), (2, [30, 70])].map(|(id, counts)| {
+        let mut storage = FileStorage::open(directory.path().join(id.to_string())).unwrap();
+        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
+        bootstrap(&mut storage, &config(id, 2), &backup).unwrap();
+        builder(&network, config(id, 2)).storage(storage).replicate(Counters::default()).unwrap()
+    });
+    let [mut one, mut other] = [0, 1].map(|it| nodes[it].raft().status());
+    tokio::select! {
+        _ = one.wait_for(|_| differs(nodes[0].raft())) => {}
+        _ = other.wait_for(|_| differs(nodes[1].raft())) => {}
+        Ok(()) = nodes[0].read(Linearizable, |_| ()) => panic!("the group works"),
+    }
+    end(&nodes).await;
+}
+
+#[tokio::test]
+async fn a_tag_of_another_group_or_with_a_zero_is_refused() {
+    let start = || builder(&Loopback::network(), config(1, 1)).replicate(Counters::default());
+    let nodes = [start().unwrap(), start().unwrap()];
+    let client = nodes[0].raft().open_session().await.unwrap().client();
+    nodes[1].raft().open_session().await.unwrap();
+    let tag = SessionTag { client, serial: 1, answered: 0 };
+    let command = TypedStateMachine::<Counters>::command(&Command::Add(1));
+    nodes[0].raft().propose_marked(tag, command.clone()).await.unwrap();
+    for tag in [SessionTag { serial: 0, ..tag }, SessionTag { client: Index::ZERO, ..tag }] {
+        let error = nodes[0].raft().propose_marked(tag, command.clone()).await.unwrap_err();
+        assert_eq!(error.outcome(), Outcome::NotApplied);
+    }
+    let refused = nodes[1].raft().propose_marked(tag, command).await;
+    assert!(matches!(refused, Err(WriteError::NoSession | WriteError::Session(_))), "{refused:?}");
+    end(&nodes).await;
+}
+
+#[tokio::test]
+async fn a_version_that_all_members_have_run_is_known_after_a_restart_with_one_of_them_down() {
+    let directory = tempfile::tempdir().unwrap();
+    for running in [3, 2] {
+        let network = Loopback::network();
+        let start = |id: u64| {
+            let storage = FileStorage::open(directory.path().join(id.to_string())).unwrap();
+            let builder = builder(&network, config(id, 3)).storage(storage).application_version(2);
+            builder.state_machine(TypedStateMachine::new(Counters::default())).start().unwrap()
+        };
+        let nodes: Vec<_> = (1..=running).map(start).collect();
+        nodes[0].wait_for_version(2).await.unwrap();
+        for node in nodes {
+            node.shutdown().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_joins_does_not_take_the_first_members_for_all_that_need_a_version() {
+    let network = Loopback::network();
+    let start = |mut config: RaftConfig, version| {
+        config.snapshots.entries = u64::MAX;
+        config.limits.message_bytes_max = 256;
+        config.limits.inflight_bytes_max = 256;
+        let builder = builder(&network, config).application_version(version);
+        builder.state_machine(TypedStateMachine::new(Counters::default())).start().unwrap()
+    };
+    let nodes =
+        [start(config(1, 1), 2), start(RaftConfig::join(2), 1), start(RaftConfig::join(3), 2)];
+    let command = TypedStateMachine::<Counters>::command(&Command::Add(1));
+    nodes[0].propose_all(vec![command; 2000]).await;
+    let join = async |node: &Raft| {
+        nodes[0].add_member(node.id(), node.id().to_string()).await.unwrap();
+        while node.barrier(Linearizable).await.is_err() {}
+    };
+    join(&nodes[1]).await;
+    tokio::select! {
+        ended = nodes[2].wait_for_version(2) => panic!("{ended:?}"),
+        () = join(&nodes[2]) => {}
+    }
+    for node in nodes {
+        node.shutdown().await;
+    }
+}

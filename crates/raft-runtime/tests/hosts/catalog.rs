@@ -1,0 +1,212 @@
+//! Operations that meet, and nodes that were away during one.
+
+use raft_runtime::{GroupState, OperationError, TypedStateMachine};
+
+use super::recovery::backup;
+use super::*;
+
+const ID: GroupId = GroupId::new(1);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_group_stays_deleted_when_a_member_returns_and_its_copy_brings_it_back() {
+    let mut cluster = Cluster::new(3, 2).await;
+    cluster.read(3, 1).await;
+    cluster.stop(3).await;
+    cluster.write(1, 1, "last").await;
+    in_time(cluster[1].delete_group(ID).without([node(3)])).await.unwrap();
+    cluster.start(3).await;
+    in_time(cluster[3].recover()).await.unwrap();
+    in_time(cluster[3].create_groups([ID], nodes(&[1, 2, 3]))).await.unwrap();
+    for member in 1..=3 {
+        until(async || (cluster[member].groups().ok()? == [GroupId::new(2)]).then_some(())).await;
+    }
+
+    let copy = cluster[1].discarded().unwrap().pop().unwrap();
+    let state = copy.load(TypedStateMachine::new(Word::default())).unwrap();
+    in_time(cluster[1].restore_group(copy.group, nodes(&[1, 2, 3]), state)).await.unwrap();
+    assert_eq!(cluster.read(3, 1).await, "last");
+    copy.delete().unwrap();
+    assert!(cluster[1].discarded().unwrap().is_empty());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_keeps_a_copy_of_what_it_replaces_unless_the_caller_wants_none() {
+    let cluster = Cluster::new(3, 1).await;
+    let restore = || cluster[1].restore_group(ID, nodes(&[1, 2, 3]), backup("saved"));
+    let copies = || [1, 2, 3].map(|member| cluster[member].discarded().unwrap().len());
+    in_time(restore().without_copies()).await.unwrap();
+    assert_eq!(copies(), [0; 3]);
+    in_time(restore()).await.unwrap();
+    assert_eq!(copies(), [1; 3]);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_is_added_with_a_majority_and_an_id_in_use_begins_no_second_group() {
+    let (mut cluster, new) = (Cluster::new(4, 1).await, GroupId::new(2));
+    in_time(cluster[1].create_groups([ID], nodes(&[4]))).await.unwrap();
+    assert!(cluster[4].groups().unwrap().is_empty());
+    cluster.stop(3).await;
+    in_time(cluster[1].add_groups([new], nodes(&[1, 2, 3]))).await.unwrap();
+    in_time(cluster[4].add_groups([ID, new, GroupId::new(3)], nodes(&[1, 2, 3]))).await.unwrap();
+    cluster.write(2, 2, "new").await;
+    cluster.start(3).await;
+    assert_eq!(cluster.read(3, 2).await, "new");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_with_the_part_of_a_split_is_refused_until_the_new_group_is_deleted() {
+    let (cluster, new) = (Cluster::new(3, 1).await, GroupId::new(9));
+    cluster.write(1, 1, "headtail").await;
+    in_time(cluster[1].split(ID, new, "tail")).await.unwrap();
+    let restore = || cluster[2].restore_group(ID, nodes(&[1, 2, 3]), backup("headtail"));
+    let refused = in_time(restore()).await;
+    assert!(matches!(&refused, Err(OperationError::Invalid(it)) if it.contains("group 9 serves")));
+    assert_eq!(cluster.read(3, 1).await, "head");
+    in_time(cluster[1].delete_group(new)).await.unwrap();
+    in_time(restore()).await.unwrap();
+    assert_eq!(cluster.read(3, 1).await, "headtail");
+    let second = in_time(cluster[2].restore_group(new, nodes(&[1, 2, 3]), backup("tail"))).await;
+    assert_eq!(second, Err(OperationError::Conflict(vec![new])));
+    assert!(cluster[2].raft(new).is_none());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_majority_of_a_replaced_history_stops_when_it_returns() {
+    let mut cluster = Cluster::new(4, 1).await;
+    for member in [2, 3] {
+        cluster.read(member, 1).await;
+        cluster.stop(member).await;
+    }
+    let restore = cluster[1].restore_group(ID, nodes(&[1, 4]), backup("saved"));
+    in_time(restore.without([node(2), node(3)])).await.unwrap();
+    for member in [2, 3] {
+        cluster.start(member).await;
+        let has_stopped = || matches!(cluster[member].list()[0].state, GroupState::Stopped { .. });
+        until(async || has_stopped().then_some(())).await;
+    }
+    assert_eq!(cluster.read(4, 1).await, "saved");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_node_finds_the_groups_that_have_moved_away_from_its_peers() {
+    let cluster = Cluster::new(6, 2).await;
+    in_time(cluster[1].rebalance(nodes(&[1, 2, 3, 4, 5, 6]))).await.unwrap();
+    for member in 1..=6 {
+        until(async || (cluster[member].placements().await.len() == 2).then_some(())).await;
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_waits_for_the_nodes_to_which_a_group_may_have_moved() {
+    let mut cluster = Cluster::new(5, 1).await;
+    cluster.read(3, 1).await;
+    cluster.stop(3).await;
+    let lead = until(async || cluster[1].raft(ID)).await;
+    in_time(lead.remove_member(node(3))).await.unwrap();
+    for (old, new) in [(1, 4), (2, 5)] {
+        in_time(cluster[1].drain(node(old), nodes(&[new]))).await.unwrap();
+        until(async || cluster[old].list().is_empty().then_some(())).await;
+    }
+    cluster.write(4, 1, "moved").await;
+    cluster.stop(4).await;
+    cluster.stop(5).await;
+    cluster.start(3).await;
+    let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
+    let recovery = cluster[3].recover().on_progress(move |it| _ = sender.send(it.silent.clone()));
+    tokio::select! {
+        () = async { while !in_time(reports.recv()).await.unwrap().contains(&node(4)) {} } => {}
+        ended = recovery.into_future() => panic!("{ended:?}"),
+    }
+    cluster.start(4).await;
+    cluster.start(5).await;
+    assert_eq!(cluster.read(5, 1).await, "moved");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_group_of_a_second_split_stops_after_a_restore_and_its_node_is_not_drained() {
+    let (mut cluster, [new, newest]) = (Cluster::new(2, 0).await, [8, 9].map(GroupId::new));
+    in_time(cluster[2].create_groups([ID], nodes(&[2]))).await.unwrap();
+    in_time(cluster[2].create_groups([GroupId::new(2)], nodes(&[1, 2]))).await.unwrap();
+    cluster.write(2, 1, "abc").await;
+    in_time(cluster[2].split(ID, new, "bc")).await.unwrap();
+    in_time(cluster[2].split(new, newest, "c")).await.unwrap();
+    cluster[1].placements().await;
+    cluster.stop(2).await;
+    in_time(cluster[1].restore_group(ID, nodes(&[1]), backup("abc")).without([node(2)]))
+        .await
+        .unwrap();
+    cluster.start(2).await;
+    until(async || cluster[2].raft(newest).is_none().then_some(())).await;
+    let drained = in_time(cluster[1].drain(node(2), nodes(&[1]))).await;
+    assert!(matches!(&drained, Err(OperationError::Conflict(it)) if it.contains(&newest)));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_was_restored_and_deleted_is_not_recovered_from_a_node_that_was_away() {
+    for members in [&[1, 2][..], &[1]] {
+        let mut cluster = Cluster::new(3, 1).await;
+        cluster.read(3, 1).await;
+        cluster.stop(3).await;
+        for member in [1, 2] {
+            cluster.stop(member).await;
+            std::fs::remove_dir_all(cluster.path(member)).unwrap();
+        }
+        for member in [1, 2] {
+            cluster.start(member).await;
+        }
+        in_time(cluster[1].restore_group(ID, nodes(members), backup("saved"))).await.unwrap();
+        match members {
+            [_] => cluster[1].remove(ID).await.unwrap(),
+            _ => in_time(cluster[1].delete_group(ID)).await.unwrap(),
+        }
+        cluster.start(3).await;
+        assert_eq!(in_time(cluster[3].recover()).await, Err(OperationError::Conflict(vec![ID])));
+        cluster.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_are_deleted_while_they_elect_their_first_leaders() {
+    let (cluster, ids) = (Cluster::new(3, 0).await, (1..=12).map(GroupId::new));
+    in_time(cluster[1].create_groups(ids.clone(), nodes(&[1, 2, 3]))).await.unwrap();
+    let deletions: tokio::task::JoinSet<_> =
+        ids.map(|id| cluster[1].delete_group(id).into_future()).collect();
+    assert_eq!(in_time(deletions.join_all()).await, vec![Ok(()); 12]);
+    cluster.end().await;
+}
+
+/// A state that would misread the commands of a [`Word`].
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Number(u8);
+
+impl State for Number {
+    type Command = bool;
+    type Answer = ();
+    fn apply(&mut self, _: bool) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_node_compares_the_types_of_each_group_that_it_joins() {
+    let (mut cluster, ids) = (Cluster::empty(), [1, 2].map(GroupId::new));
+    let first = cluster.builder(1).start_groups(|group| match group.id() {
+        ID => group.state(Word::default()),
+        _ => group.state(Number::default()),
+    });
+    cluster.hosts.insert(1, first.await.unwrap());
+    cluster.start(2).await;
+    for id in ids {
+        in_time(cluster[1].create_groups([id], nodes(&[1]))).await.unwrap();
+        until(async || cluster[1].raft(id)?.add_member(node(2), "n2").await.ok()).await;
+        cluster.read(2, 1).await;
+    }
+    until(async || (cluster[2].counts().stopped == 1).then_some(())).await;
+    cluster.end().await;
+}
