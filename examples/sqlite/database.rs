@@ -10,21 +10,21 @@ use raft_runtime::{
 use rusqlite::{Connection, MAIN_DB};
 use tempfile::NamedTempFile;
 
-use crate::statements::{Answer, Statement, execute};
+use crate::statements::{Answer, Statement, admit, execute};
 
 type Result<T> = std::result::Result<T, FatalError>;
 
 pub(crate) struct Sqlite(Connection, PathBuf);
 
 impl Sqlite {
-    pub(crate) fn open(path: PathBuf) -> rusqlite::Result<Self> {
+    pub(crate) fn open(path: PathBuf) -> Result<Self> {
         let db = Connection::open(&path)?;
         // The log has each command durably, so a commit need not wait for the disk.
         db.execute_batch(
             "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
              CREATE TABLE IF NOT EXISTS raft_records (key INTEGER PRIMARY KEY, value BLOB)",
         )?;
-        Ok(Self(db, path))
+        Ok(Self(db, std::path::absolute(path)?))
     }
 
     fn transaction(&self) -> Result<&Connection> {
@@ -69,6 +69,7 @@ impl Database for Sqlite {
     fn export(view: Connection) -> Result<Box<dyn SnapshotSource>> {
         let mut copy = NamedTempFile::with_prefix(view.path().unwrap_or_default())?;
         view.backup(MAIN_DB, copy.path(), None)?;
+        admit(&Connection::open(copy.path())?)?;
         Ok(Box::new(SnapshotItems::new(std::iter::from_fn(move || {
             let mut piece = Vec::new();
             let read = (&mut copy).take(1 << 20).read_to_end(&mut piece).map_err(SnapshotError::io);

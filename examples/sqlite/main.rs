@@ -20,7 +20,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let create = "CREATE TABLE IF NOT EXISTS runs (number INTEGER PRIMARY KEY, name TEXT)";
     nodes[0].propose((create.into(), vec![])).await??;
     let insert = "INSERT INTO runs (name) VALUES (?) RETURNING number";
-    println!("added {}", nodes[1].propose((insert.into(), vec!["Ada".into()])).await??[0]);
+    println!("added {}", nodes[1].propose((insert.into(), vec!["Ada".into()])).await??[0][0]);
     let count = nodes[2].read(Consistency::Linearizable, |db| {
         db.query_row("SELECT count(*) FROM runs", [], |row| row.get::<_, u64>(0))
     });

@@ -1,34 +1,67 @@
 //! The statements that all nodes can run alike.
+use raft_runtime::FatalError;
 use rusqlite::ErrorCode::{ConstraintViolation, TooBig, TypeMismatch, Unknown};
-use rusqlite::{Connection, Error, Row, params_from_iter, types::Value};
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, Error, Row, params_from_iter};
 
 /// SQL, and its parameters. Columns convert text to their types.
 pub(crate) type Statement = (String, Vec<String>);
 
 /// The rows, or an error that all nodes get.
-pub(crate) type Answer = Result<Vec<String>, String>;
+pub(crate) type Answer = Result<Vec<Vec<String>>, String>;
 
-/// These words end the transaction of a batch, or have other results on other nodes.
-const REFUSED: &str = "analyze attach changes commit current_date current_time current_timestamp \
-    date datetime deferred end julianday last_insert_rowid pragma raft_records random randomblob \
-    rollback savepoint strftime temp temporary time total_changes unixepoch vacuum";
+/// These words can end the transaction of a batch, stop all nodes, or make them differ.
+const REFUSED: &str = "analyze autoincrement changes current_date current_time current_timestamp \
+    date datetime dbstat deferred julianday last_insert_rowid pragma raft_records random \
+    randomblob rollback strftime temp temporary time timediff total_changes unixepoch vacuum \
+    virtual";
+
+fn check_words(sql: &str) -> Result<(), String> {
+    let sql = sql.to_lowercase();
+    let is_refused =
+        |it: &&str| REFUSED.split(' ').any(|no| no == *it) || it.starts_with("pragma_");
+    let word = sql.split(|it: char| !it.is_alphanumeric() && it != '_').find(is_refused);
+    word.map_or(Ok(()), |word| Err(format!("a replicated statement cannot have the word {word}")))
+}
+
+/// A backup may have a schema that has not come through `execute`, and pages of another size.
+pub(crate) fn admit(copy: &Connection) -> Result<(), FatalError> {
+    let schema = "SELECT group_concat(sql, ' ') FROM sqlite_schema WHERE name != 'raft_records'";
+    let schema: Option<String> = copy.query_row(schema, [], |row| row.get(0))?;
+    check_words(&schema.unwrap_or_default()).map_err(FatalError::new)?;
+    if copy.query_row("PRAGMA page_size", [], |row| row.get::<_, u32>(0))? != 4096 {
+        copy.execute_batch("PRAGMA journal_mode = OFF; PRAGMA page_size = 4096; VACUUM")?;
+    }
+    Ok(())
+}
 
 /// The outer error is one of this node, such as a full disk, and stops it.
 pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlite::Result<Answer> {
-    let mut words = sql.split(|it: char| !it.is_alphanumeric() && it != '_');
-    if let Some(word) = words.find(|it| REFUSED.split(' ').any(|no| no.eq_ignore_ascii_case(it))) {
-        return Ok(Err(format!("a replicated statement cannot have the word {word}")));
+    if let Err(refusal) = check_words(sql) {
+        return Ok(Err(refusal));
     }
     let rows = db.prepare_cached(sql).and_then(|mut statement| {
         let columns = 0..statement.column_count();
-        let values = |row: &Row<'_>| columns.clone().map(|it| row.get::<_, Value>(it)).collect();
-        let text = |row: &Row<'_>| Result::map(values(row), |it: Vec<_>| format!("{it:?}"));
-        statement.query_map(params_from_iter(parameters), text)?.collect()
+        // Such a statement is empty, or one like COMMIT and ATTACH.
+        if statement.readonly() && columns.is_empty() {
+            return Ok(Err("a replicated statement has to write or to return rows".to_owned()));
+        }
+        let texts = |row: &Row<'_>| columns.clone().map(|it| row.get_ref(it).map(text)).collect();
+        statement.query_map(params_from_iter(parameters), texts)?.collect::<Result<_, _>>().map(Ok)
     });
     match rows.as_ref().err().and_then(Error::sqlite_error_code) {
         None | Some(ConstraintViolation | TooBig | TypeMismatch | Unknown) => {
-            Ok(rows.map_err(|error| error.to_string()))
+            Ok(rows.unwrap_or_else(|error| Err(error.to_string())))
         }
-        Some(_) => rows.map(Ok),
+        Some(_) => rows,
+    }
+}
+
+fn text(value: ValueRef<'_>) -> String {
+    match value {
+        ValueRef::Null => "NULL".to_owned(),
+        ValueRef::Integer(it) => it.to_string(),
+        ValueRef::Real(it) => it.to_string(),
+        ValueRef::Text(it) | ValueRef::Blob(it) => String::from_utf8_lossy(it).into_owned(),
     }
 }

@@ -1,1 +1,58 @@
-//! The simulator crashes the databases of the example, and sets them back.
+//! The simulator sets these databases back, wipes them and exchanges them, apart from their logs.
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use raft_runtime::StateMachine as _;
+use raft_runtime::database::{Database as _, DatabaseStateMachine};
+use raft_sim::{Choices, Config, Plan, Request, Site, Workload, check};
+
+use crate::database::Sqlite;
+
+type Machine = DatabaseStateMachine<Sqlite>;
+
+/// Clients that count. An answer shows whether a command was skipped or repeated.
+struct Counters;
+
+impl Workload for Counters {
+    fn next(&self, choices: &Choices, _client: u32, _number: u64) -> Request {
+        let add = "INSERT INTO t VALUES (1, 1) ON CONFLICT DO UPDATE SET n = n + 1 RETURNING n";
+        let create = "CREATE TABLE t (key INTEGER PRIMARY KEY, n INTEGER)";
+        let sql = *choices.pick(Site::Workload, &[create, add, add, add]);
+        Request::Write(Machine::command(&(sql.to_owned(), Vec::new())).unwrap())
+    }
+}
+
+#[test]
+fn no_statement_is_skipped_or_repeated_whatever_happens_to_the_files() {
+    let (directory, count) = (tempfile::tempdir().unwrap(), AtomicU64::new(0));
+    let empty = move || {
+        let path = directory.path().join(count.fetch_add(1, Ordering::Relaxed).to_string());
+        Machine::new(move || Sqlite::open(path.clone()))
+    };
+    check(&Config::from_env_or(2), &Plan::new(empty, Counters).databases().events(1_500));
+}
+
+#[test]
+fn a_statement_that_would_stop_or_part_the_nodes_gets_an_answer() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut db = Sqlite::open(directory.path().join("db")).unwrap();
+    let mut run = |sql: &str| db.apply((sql.to_owned(), Vec::new())).unwrap();
+    for sql in ["", "-- note", "END", "ATTACH ':memory:' AS a", "SELECT * FROM pragma_page_count"] {
+        assert!(run(sql).unwrap_err().starts_with("a replicated statement"), "{sql}");
+    }
+    assert_eq!(run("SELECT CASE WHEN 1 THEN CAST(x'ff' AS TEXT) END").unwrap(), [["\u{fffd}"]]);
+    run("DROP TABLE IF EXISTS t").unwrap();
+}
+
+#[test]
+fn a_backup_may_have_other_pages_but_no_schema_that_undoes_a_batch() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine = |name: &str, sql: &str| {
+        let path = directory.path().join(name);
+        rusqlite::Connection::open(&path).unwrap().execute_batch(sql).unwrap();
+        Machine::new(move || Sqlite::open(path.clone()))
+    };
+    let large = machine("large", "PRAGMA page_size = 8192; CREATE TABLE t (n)");
+    machine("empty", "").restore(&mut *large.snapshot().unwrap()).unwrap();
+    let undoing = machine("undoing", "CREATE TABLE t (n UNIQUE ON CONFLICT ROLLBACK)");
+    assert!(undoing.snapshot().unwrap().read_all().unwrap_err().to_string().contains("rollback"));
+}

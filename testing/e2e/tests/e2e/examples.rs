@@ -33,6 +33,7 @@ async fn examples_in_one_process_run_to_their_end() {
     assert_eq!(again[1], "this is run 2");
     for expected in ["this is run 1", "this is run 2"] {
         assert_eq!(run("own_storage").await, [expected]);
+        assert_eq!(run("sqlite").await[1], expected);
     }
     let visits = ["1 visits", "2 visits", "3 visits", "the first node reads 3"];
     assert_eq!(run("own_transport").await, visits);
