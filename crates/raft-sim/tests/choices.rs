@@ -21,6 +21,12 @@ fn seeds_pass_and_each_runs_twice_alike() {
     assert!(summary.events >= 100 * 5_000, "too many runs end early: {summary:?}");
 }
 
+#[test]
+fn databases_that_lose_commits_or_are_exchanged_skip_no_command_and_keep_their_answers() {
+    let config = Config { seeds: 20, ..Config::default() };
+    assert_eq!(find_failure(&config, &plan(3_000).databases(), &|_| true).failures, []);
+}
+
 /// What was recorded can be played, and takes as many choices again.
 #[test]
 fn a_recording_is_the_same_run() {
