@@ -2,9 +2,9 @@
 
 use std::io::ErrorKind;
 
-use raft_archive::{Peer, Position, Target, Work};
+use raft_archive::{Identities, Peer, Position, Target, Work};
 
-use crate::harness::{Member, NAME, START, assert_has, keep};
+use crate::harness::{Member, NAME, START, Text, assert_has, keep};
 
 #[test]
 fn a_slow_list_does_not_hide_the_files_that_were_written_meanwhile() {
@@ -345,4 +345,17 @@ fn a_restore_finds_the_log_that_was_written_while_it_listed_the_next_one() {
         .lock()
         .extend([lacking.clone(), lacking, whole].map(|it| ("list log", it)));
     assert_eq!(member.restore(Target::Newest), "abc");
+}
+
+#[test]
+fn the_drill_finds_wrong_data_that_several_full_backups_share() {
+    let mut member = Member::new(10, keep(9, 0));
+    member.write("abc", 15);
+    assert_eq!(member.fulls(), [0, 1, 2, 3]);
+    // The later ones agree with each other, and not with the first.
+    let first = member.store.paths("/full/").remove(0);
+    member.store.files.lock().insert(first, ".#".into());
+    let verified =
+        member.history().verify(Target::Newest, &Identities::default(), &mut Text::new());
+    assert_has(&verified.unwrap_err().to_string(), "leads to another state");
 }
