@@ -3,6 +3,7 @@
 use raft_core::InMemoryStateMachine;
 use raft_sim::choice::Choices;
 use raft_sim::model::MapModel;
+use raft_sim::shards::Shard;
 use raft_sim::{Config, Plan, Registers, find_failure, play, run};
 
 fn plan(events: u64) -> Plan<InMemoryStateMachine> {
@@ -25,6 +26,17 @@ fn seeds_pass_and_each_runs_twice_alike() {
 fn databases_that_lose_commits_or_are_exchanged_skip_no_command_and_keep_their_answers() {
     let config = Config { seeds: 20, ..Config::default() };
     assert_eq!(find_failure(&config, &plan(3_000).databases(), &|_| true).failures, []);
+}
+
+/// In the first, a snapshot without a history meets a database with one. In the second, a database
+/// outlives the snapshot that it was imported from.
+#[test]
+fn seeds_with_databases_that_once_failed_pass() {
+    let plans = [Shard::plan(false), Shard::plan(false).events(4_000).databases()];
+    for (start, plan) in [250, 1823].into_iter().zip(plans) {
+        let config = Config { start, seeds: 1, ..Config::default() };
+        assert_eq!(find_failure(&config, &plan, &|_| true).failures, []);
+    }
 }
 
 /// What was recorded can be played, and takes as many choices again.

@@ -147,6 +147,15 @@ impl SessionTable {
         self.sessions.get(&tag.client)?.executed.get(&tag.serial)?.answer.as_ref()
     }
 
+    /// The answers that are kept for the entries of this group, each with its index.
+    pub fn answers(&self) -> impl Iterator<Item = (Index, &Bytes)> {
+        self.kept.iter().filter_map(|at| {
+            let (client, serial) = *self.done.get(at)?;
+            let answer = self.answer(SessionTag { client, serial, answered: 0 })?;
+            Some((Index::new(at.get().checked_sub(self.inherited)?), answer))
+        })
+    }
+
     /// Whether the answer to the command of this entry is kept.
     pub fn keeps_answer_of(&self, index: Index) -> bool {
         self.kept.contains(&index.plus(self.inherited))

@@ -120,9 +120,11 @@ impl Applier {
                 id != theirs.id() || theirs.leaders().any(differs)
             }
         };
+        // A log keeps its history once it has one.
+        let has_lost_it = ours.history.is_some() && held.index <= covered.index;
         held.index <= covered.index && held.term > covered.term
             || held.index >= covered.index && held.term < covered.term
-            || meta.membership.history().is_some_and(is_other)
+            || meta.membership.history().map_or(has_lost_it, is_other)
     }
 
     /// Lets a snapshot replace a database that is not of its log, whatever the indexes are.

@@ -101,7 +101,11 @@ impl Records {
     ) -> Result<(), FatalError> {
         let others = machine.records()?.into_iter().filter(|(key, _)| *key != POSITION);
         let mut changed: Vec<_> = others.map(|(key, _)| (key, None)).collect();
-        changed.push(self.position(position, sessions));
+        // A database may outlive this snapshot, and then meet the entries before it.
+        self.unsaved = sessions.answers().map(|(index, answer)| (index, answer.clone())).collect();
+        let answers = self.take_answers(position.0.index.get());
+        changed.retain(|(key, _)| answers.as_ref().is_none_or(|it| it.0 != *key));
+        changed.extend(answers.into_iter().chain([self.position(position, sessions)]));
         machine.commit(&changed, true)
     }
 
@@ -139,14 +143,19 @@ impl Records {
             changed.extend(self.batches.extract_if(.., is_dropped).map(|(key, _)| (key, None)));
             self.swept = self.batches.len();
         }
+        changed.extend(self.take_answers(key));
+        machine.commit(&changed, false)
+    }
+
+    /// The record with the answers that are not stored yet, if there are any.
+    fn take_answers(&mut self, key: u64) -> Option<(u64, Option<Bytes>)> {
         let mut out = BytesMut::new();
         for (index, answer) in self.unsaved.drain(..) {
             put_varint(&mut out, index.get());
             put_bytes(&mut out, &answer);
             self.batches.entry(key).or_default().push(index);
         }
-        changed.extend((!out.is_empty()).then(|| (key, Some(out.freeze()))));
-        machine.commit(&changed, false)
+        (!out.is_empty()).then(|| (key, Some(out.freeze())))
     }
 
     fn position(
