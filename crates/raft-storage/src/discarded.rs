@@ -4,11 +4,12 @@
 //! group. Its items are a header, the pieces of the last snapshot, an empty item, and the entries.
 //! No code of the application runs for the copy of a log, so it works if that code fails, too.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::iter::{empty, from_fn, once};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -28,6 +29,9 @@ use crate::{Applier, SnapshotManager};
 
 /// A copy is kept for at least this time.
 const KEPT: Duration = Duration::from_hours(24);
+
+/// A copy of this age stands for an equal one.
+const RECENT: Duration = Duration::from_hours(6);
 
 /// The data of a replica that an operation has discarded, or of a database that was replaced.
 #[derive(Clone)]
@@ -54,6 +58,8 @@ pub struct Copies {
     /// The time since 1970.
     clock: Box<dyn Fn() -> Duration + Send + Sync>,
     newest: AtomicU64,
+    /// The headers of recent copies of logs, because a deletion that fails is repeated.
+    recent: Mutex<BTreeMap<Bytes, GroupId>>,
 }
 
 type Item = Result<Bytes, SnapshotError>;
@@ -64,7 +70,8 @@ impl Copies {
         snapshots: Arc<SnapshotManager>,
         clock: impl Fn() -> Duration + Send + Sync + 'static,
     ) -> Self {
-        Self { snapshots, own: Mutex::default(), clock: Box::new(clock), newest: 0.into() }
+        let (own, newest, recent) = Default::default();
+        Self { snapshots, own, clock: Box::new(clock), newest, recent }
     }
 
     fn manager(&self, creates: bool) -> Result<Option<Arc<SnapshotManager>>, SnapshotError> {
@@ -104,7 +111,17 @@ impl Copies {
         });
         let history = newest_membership(log, log.last.index).and_then(Membership::history);
         let header = header(group, history.map(History::id), last, first);
-        self.keep(header, state.unwrap_or_else(|| Box::new(None::<Bytes>)), pages.flatten())
+        let earlier = self.recent().get(&header).copied().zip(self.manager(false)?);
+        if earlier.is_some_and(|(key, manager)| !manager.list_of(key).is_empty()) {
+            return Ok(true);
+        }
+        let state = state.unwrap_or_else(|| Box::new(None::<Bytes>));
+        let key = self.keep(header.clone(), state, pages.flatten())?;
+        Ok(key.map(|key| self.recent().insert(header, key)).is_some())
+    }
+
+    fn recent(&self) -> MutexGuard<'_, BTreeMap<Bytes, GroupId>> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Copies a state that no log has. `state` is the data of a snapshot.
@@ -114,15 +131,16 @@ impl Copies {
         state: Box<dyn SnapshotSource>,
     ) -> Result<bool, SnapshotError> {
         let first = meta(last, Membership::default());
-        self.keep(header(group, history, last, Some(&first)), state, empty())
+        self.keep(header(group, history, last, Some(&first)), state, empty()).map(|it| it.is_some())
     }
 
+    /// Returns the key of the copy, or `None` if its data cannot be read.
     fn keep(
         &self,
         header: Bytes,
         mut state: Box<dyn SnapshotSource>,
         entries: impl Iterator<Item = Item> + Send,
-    ) -> Result<bool, SnapshotError> {
+    ) -> Result<Option<GroupId>, SnapshotError> {
         let manager = self.manager(true)?.ok_or(SnapshotError::Gone)?;
         let micros = u64::try_from((self.clock)().as_micros()).unwrap_or(u64::MAX);
         self.newest.fetch_max(micros, Ordering::Relaxed);
@@ -134,7 +152,7 @@ impl Copies {
         let items = items.inspect(|item| is_unreadable.store(item.is_err(), Ordering::Relaxed));
         let none = Membership::default();
         let built = manager.build_of(key, crate::FIRST, &none, &mut SnapshotItems::new(items));
-        if is_unreadable.into_inner() { Ok(false) } else { built.map(|_| true) }
+        if is_unreadable.into_inner() { Ok(None) } else { built.map(|_| Some(key)) }
     }
 
     /// All copies that can be read, the oldest first.
@@ -152,8 +170,10 @@ impl Copies {
     /// Deletes the copies that were kept long enough.
     pub fn expire(&self) -> Result<(), SnapshotError> {
         let Some(manager) = self.manager(false)? else { return Ok(()) };
-        let is_old = |key: &GroupId| Duration::from_micros(key.get()) + KEPT < (self.clock)();
-        manager.groups().into_iter().filter(is_old).try_for_each(|key| manager.remove_group(key))
+        let age = |key: GroupId| (self.clock)().saturating_sub(Duration::from_micros(key.get()));
+        self.recent().retain(|_, key| age(*key) < RECENT);
+        let mut old = manager.groups().into_iter().filter(|key| age(*key) > KEPT + RECENT);
+        old.try_for_each(|key| manager.remove_group(key))
     }
 }
 
@@ -295,5 +315,33 @@ impl SnapshotSource for Pieces<'_, '_> {
         let piece = items.read_item()?.filter(|piece| !piece.is_empty());
         self.0.take_if(|_| piece.is_none());
         Ok(piece)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_core::{Payload, Term};
+
+    use super::*;
+
+    #[test]
+    fn a_log_is_copied_once_however_often_it_is_discarded_and_stays_for_a_day() {
+        let hours = Arc::new(AtomicU64::new(1));
+        let clock = Arc::clone(&hours);
+        let clock = move || Duration::from_hours(clock.load(Ordering::Relaxed));
+        let copies = Copies::new(Arc::new(SnapshotManager::in_memory()), clock);
+        let id = EntryId::new(Term::new(1), Index::new(1));
+        let log = Restored { terms: vec![(id.index, id.term)], last: id, ..Restored::default() };
+        for hour in [1, 2] {
+            hours.store(hour, Ordering::Relaxed);
+            let entries = |_| Some(vec![Entry { id, payload: Payload::no_op() }]);
+            assert!(copies.keep_log(GroupId::ZERO, &log, entries).unwrap());
+        }
+        let left = [26, 32].map(|hour| {
+            hours.store(hour, Ordering::Relaxed);
+            copies.expire().unwrap();
+            copies.list().unwrap().len()
+        });
+        assert_eq!(left, [1, 0]);
     }
 }

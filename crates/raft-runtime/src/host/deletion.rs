@@ -52,7 +52,7 @@ impl GroupHost {
     /// which [`delete_group`](Self::delete_group) does in one call.
     ///
     /// The group must run here. If another node removes this one from the group, that has the same
-    /// effect. It cannot be created here again; [`Raft::add_member`] brings this node back.
+    /// effect. It cannot be created here again; `Raft::add_member` brings this node back.
     ///
     /// # Errors
     ///
@@ -155,9 +155,7 @@ impl GroupHost {
             if deletion.only.zip(history).is_some_and(|(only, it)| only != Some(it.id())) {
                 return Err(StartError::AlreadyRunning { group: id });
             }
-            if deletion.keeps_copy {
-                self.keep_copy(id, &log)?;
-            }
+            let log = if deletion.keeps_copy { self.keep_copy(id, log)? } else { log };
             self.delete_database(id, &log, deletion.keeps_copy)?;
             self.delete_log(id)
         });
@@ -176,19 +174,21 @@ impl GroupHost {
         self.with_storage(move |it| it.restore(id))?.map_err(StartError::Storage)
     }
 
-    /// Copies the log of a group that does not run.
-    pub(super) fn keep_copy(&self, id: GroupId, log: &Restored) -> Result<(), StartError> {
+    /// Copies the log of a group that does not run. Returns it, or an empty one if it is damaged,
+    /// so that the database gets a copy of its own.
+    pub(super) fn keep_copy(&self, id: GroupId, log: Restored) -> Result<Restored, StartError> {
         if log.last == EntryId::ZERO {
-            return Ok(());
+            return Ok(log);
         }
         let entries =
             |range| self.with_storage(move |it| it.entries(id, range, READ_BYTES)).ok()?.ok();
-        let kept = self.inner.resources.opened.copies.keep_log(id, log, entries);
+        let kept = self.inner.resources.opened.copies.keep_log(id, &log, entries);
         if !kept.map_err(|error| StartError::NoCopy { group: id, reason: error.to_string() })? {
             self.check_running().map_err(|_| StartError::Stopped)?;
-            tracing::warn!(group = %id, "the replica is damaged, so no copy of it is kept");
+            tracing::warn!(group = %id, "the log is damaged, so no copy of it is kept");
+            return Ok(Restored::default());
         }
-        Ok(())
+        Ok(if log.holes.is_empty() { log } else { Restored::default() })
     }
 
     /// Deletes the database of a group that does not run, once nothing uses it any more.

@@ -373,11 +373,13 @@ impl Operation {
             needed.clear();
         }
         // A group may have moved to nodes that no replica at hand names.
-        let needs_all = match &self.goal {
-            Goal::Restore(id, Backup::Unwritten(_)) => !survey.catalog.splits(*id).is_empty(),
-            goal => matches!(goal, Goal::Recover) && Planner::new(survey, places).would_replace(),
+        let catalog = &survey.catalog;
+        let needs_all = if let Goal::Restore(id, Backup::Unwritten(_)) = self.goal {
+            !catalog.splits(id).is_empty() || catalog.source_of(id).is_some()
+        } else {
+            matches!(self.goal, Goal::Recover) && Planner::new(survey, places).would_replace()
         };
-        needed.extend(survey.catalog.nodes().map(|it| it.0).filter(|_| needs_all));
+        needed.extend(catalog.nodes().map(|it| it.0).filter(|_| needs_all));
         needed.extend(places.keys().chain([&self.host.id()]));
         if let Goal::Drain(node) = &self.goal {
             needed.remove(node);

@@ -154,9 +154,7 @@ impl GroupHost {
         if origin == Origin::Backup {
             self.try_backup(id, history)?;
         }
-        if beginning.keeps_copy {
-            self.keep_copy(id, &old)?;
-        }
+        let old = if beginning.keeps_copy { self.keep_copy(id, old)? } else { old };
         self.record(beginning.facts(id, history))?;
         self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))??;
         // If this fails, the start replaces the database or reports why it cannot.

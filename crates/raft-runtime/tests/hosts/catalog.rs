@@ -1,6 +1,6 @@
 //! Operations that meet, and nodes that were away during one.
 
-use raft_runtime::{GroupState, OperationError, TypedStateMachine};
+use raft_runtime::{GroupState, Operation, OperationError, TypedStateMachine};
 
 use super::recovery::backup;
 use super::*;
@@ -71,6 +71,15 @@ async fn a_backup_with_the_part_of_a_split_is_refused_until_the_new_group_is_del
     let second = in_time(cluster[2].restore_group(new, nodes(&[1, 2, 3]), backup("tail"))).await;
     assert_eq!(second, Err(OperationError::Conflict(vec![new])));
     assert!(cluster[2].raft(new).is_none());
+
+    // The keys go to a third group, and the first one is restored without them.
+    in_time(cluster[1].split(ID, GroupId::new(10), "tail")).await.unwrap();
+    in_time(cluster[2].restore_group(ID, nodes(&[1, 2, 3]), backup("head"))).await.unwrap();
+    let again = || cluster[2].restore_group(new, nodes(&[1, 2, 3]), backup("tail"));
+    assert!(in_time(again()).await.is_err() && cluster[2].raft(new).is_none());
+    in_time(cluster[1].delete_group(GroupId::new(10))).await.unwrap();
+    in_time(again()).await.unwrap();
+    assert_eq!(cluster.read(3, 9).await, "tail");
     cluster.end().await;
 }
 
@@ -117,12 +126,7 @@ async fn a_recovery_waits_for_the_nodes_to_which_a_group_may_have_moved() {
     cluster.stop(4).await;
     cluster.stop(5).await;
     cluster.start(3).await;
-    let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
-    let recovery = cluster[3].recover().on_progress(move |it| _ = sender.send(it.silent.clone()));
-    tokio::select! {
-        () = async { while !in_time(reports.recv()).await.unwrap().contains(&node(4)) {} } => {}
-        ended = recovery.into_future() => panic!("{ended:?}"),
-    }
+    await_silence(cluster[3].recover(), 4).await;
     cluster.start(4).await;
     cluster.start(5).await;
     assert_eq!(cluster.read(5, 1).await, "moved");
@@ -137,6 +141,7 @@ async fn the_group_of_a_second_split_stops_after_a_restore_and_its_node_is_not_d
     cluster.write(2, 1, "abc").await;
     in_time(cluster[2].split(ID, new, "bc")).await.unwrap();
     in_time(cluster[2].split(new, newest, "c")).await.unwrap();
+    in_time(cluster[2].restore_group(newest, nodes(&[2]), backup("c"))).await.unwrap();
     cluster[1].placements().await;
     cluster.stop(2).await;
     in_time(cluster[1].restore_group(ID, nodes(&[1]), backup("abc")).without([node(2)]))
@@ -209,4 +214,28 @@ async fn a_new_node_compares_the_types_of_each_group_that_it_joins() {
     }
     until(async || (cluster[2].counts().stopped == 1).then_some(())).await;
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_restore_of_a_group_that_was_split_off_waits_for_the_node_of_the_old_group() {
+    let (mut cluster, new) = (Cluster::new(2, 0).await, GroupId::new(9));
+    in_time(cluster[2].create_groups([ID], nodes(&[2]))).await.unwrap();
+    in_time(cluster[2].create_groups([GroupId::new(2)], nodes(&[1]))).await.unwrap();
+    cluster.write(2, 1, "ab").await;
+    in_time(cluster[2].split(ID, new, "b")).await.unwrap();
+    in_time(cluster[2].delete_group(new)).await.unwrap();
+    cluster[1].placements().await;
+    cluster.stop(2).await;
+    await_silence(cluster[1].restore_group(new, nodes(&[1]), backup("b")), 2).await;
+    cluster.end().await;
+}
+
+/// Runs an operation until it says that it waits for this node.
+async fn await_silence(operation: Operation, id: u64) {
+    let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
+    let operation = operation.on_progress(move |it| _ = sender.send(it.silent.contains(&node(id))));
+    tokio::select! {
+        () = async { while in_time(reports.recv()).await == Some(false) {} } => {}
+        ended = operation.into_future() => panic!("{ended:?}"),
+    }
 }

@@ -264,3 +264,22 @@ async fn a_recovery_does_not_continue_from_the_database_of_another_group() {
     sums.0.end().await;
     other.0.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_is_copied_by_itself_if_the_snapshot_of_its_log_is_damaged() {
+    let sums = Sums::new().await;
+    sums.add(8).await;
+    sums.handle(1).await.raft().snapshot().await.unwrap();
+    for file in std::fs::read_dir(sums.0.path(1).join("snapshots")).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_some_and(|it| it == "data") {
+            let bytes: Vec<u8> = std::fs::read(&path).unwrap().iter().map(|it| !it).collect();
+            std::fs::write(path, bytes).unwrap();
+        }
+    }
+    in_time(sums.0[1].delete_group(ID)).await.unwrap();
+    let (copy, file) = (sums.0[1].discarded().unwrap().pop().unwrap(), File::default());
+    copy.load(DatabaseStateMachine::new(Sum::opener(Arc::clone(&file)))).unwrap();
+    assert_eq!(file.lock().unwrap().as_ref().map(|it| it.sum), Some(8));
+    sums.0.end().await;
+}

@@ -57,7 +57,8 @@ pub struct Replacement {
     pub upto: EntryId,
     /// Whether the new history continues from that entry, and so has applied the splits up to it.
     pub continues: bool,
-    /// The groups of the other known splits, each with whether the new history has its part.
+    /// The groups of the other known splits, each with whether the new history has its part. A
+    /// restore adds its own group if it knows that this has been an orphan.
     pub parts: Vec<(GroupId, bool)>,
 }
 
@@ -372,8 +373,8 @@ impl Catalog {
         }
         let mut new = (group, history);
         for old in self.line_of(group).skip(1) {
-            let mut splits = self.splits(old).into_iter();
-            let Some(split) = splits.find(|it| (it.new, Some(it.new_history)) == new) else {
+            let Some(split) = self.splits(old).into_iter().find(|it| self.stems_from(new, it))
+            else {
                 break;
             };
             if self.replacements(old, true).any(|it| it.may_have_part(split)) {
@@ -382,5 +383,26 @@ impl Catalog {
             new = (old, split.history);
         }
         Standing::Current
+    }
+
+    /// Whether a history has its keys by this split, and not by a restore that knew of their loss.
+    fn stems_from(
+        &self,
+        (group, history): (GroupId, Option<HistoryId>),
+        split: &SplitFact,
+    ) -> bool {
+        let later = || self.replacements(group, true);
+        split.new == group
+            && (history == Some(split.new_history)
+                || later().any(|it| Some(it.by) == history)
+                    && !later().any(|it| it.parts.contains(&(group, false))))
+    }
+
+    /// Whether a group from which this one was split may ever have got its keys back.
+    pub(super) fn was_orphaned(&self, group: GroupId) -> bool {
+        self.line_of(group).zip(self.line_of(group).skip(1)).any(|(new, old)| {
+            let mut splits = self.splits(old).into_iter().filter(|it| it.new == new);
+            splits.any(|split| self.replacements(old, true).any(|it| it.may_have_part(split)))
+        })
     }
 }

@@ -138,13 +138,13 @@ impl Planner<'_> {
         }
         let member =
             |(node, it): (&NodeId, &Place)| (*node, (it.address.clone(), Promotion::Automatic));
-        let splits = catalog.splits(id);
+        let (splits, own) = (catalog.splits(id), catalog.was_orphaned(id).then_some(id));
         let beginning = Beginning {
             members: self.places.iter().map(member).collect(),
             above: highest(&group),
             replaces,
             continues: false,
-            parts: splits.iter().map(|it| (it.new, false)).collect(),
+            parts: splits.iter().map(|it| it.new).chain(own).map(|it| (it, false)).collect(),
             keeps_copy: self.keeps_copies,
         };
         let tells = |it: &&SplitFact| !catalog.of(id).contains(&GroupFact::Repeatable(it.new));

@@ -173,23 +173,32 @@ impl Survey {
             let has_part = || regained(it.history()).into_iter().any(|new| self.has_keys_of(new));
             it.is_forked() || !it.membership.is_empty() && has_part()
         };
-        // Each of two histories may have split the keys off, and have ended since.
-        let mut splits = self.catalog.splits(id);
-        splits.retain(|it| self.has_keys_of(it.new));
-        let histories: BTreeSet<_> = splits.iter().map(|it| it.history).collect();
-        let parts: BTreeMap<_, _> = histories.into_iter().map(|it| (it, regained(it))).collect();
-        let has = |one: &SplitFact, other: &SplitFact| parts[&one.history].contains(&other.new);
-        let is_twice = |one: &&SplitFact| splits.iter().any(|it| has(one, it) && has(it, one));
+        let has_keys = |it: GroupId| self.has_keys_of(it);
         self.groups.get(&id).is_some_and(|it| is_doubled(it) || self.splits_in_vain(id, it))
-            || parts.len() > 1 && splits.iter().any(is_twice)
+            || !self.split_twice(id, has_keys).is_empty()
     }
 
-    /// Whether a group from which this one was split has got its keys back.
+    /// The groups that two histories of this one have split off with the same keys. Those may have
+    /// ended since.
+    fn split_twice(&self, id: GroupId, has_keys: impl Fn(GroupId) -> bool) -> Vec<GroupId> {
+        let mut splits = self.catalog.splits(id);
+        splits.retain(|it| has_keys(it.new));
+        let histories: BTreeSet<_> = splits.iter().map(|it| it.history).collect();
+        let regained = |history| (history, self.catalog.regained_parts(id, history));
+        let parts: BTreeMap<_, _> = histories.into_iter().map(regained).collect();
+        let has = |one: &SplitFact, other: &SplitFact| parts[&one.history].contains(&other.new);
+        let is_twice = |one: &&&SplitFact| {
+            parts.len() > 1 && splits.iter().any(|it| has(one, it) && has(it, one))
+        };
+        splits.iter().filter(is_twice).map(|it| it.new).collect()
+    }
+
+    /// Whether the keys that this group got by a split are in another one now.
     pub fn has_lost_keys(&self, id: GroupId) -> bool {
-        let line: Vec<_> = self.catalog.line_of(id).collect();
-        line.iter().zip(&line[1..]).any(|(new, old)| {
-            let group = self.groups.get(old).filter(|it| !it.membership.is_empty());
-            group.is_some_and(|it| self.catalog.regained_parts(*old, it.history()).contains(new))
+        self.catalog.line_of(id).zip(self.catalog.line_of(id).skip(1)).any(|(new, old)| {
+            let group = self.groups.get(&old).filter(|it| !it.membership.is_empty());
+            group.is_some_and(|it| self.catalog.regained_parts(old, it.history()).contains(&new))
+                || self.split_twice(old, |it| it == new || self.has_keys_of(it)).contains(&new)
         })
     }
 

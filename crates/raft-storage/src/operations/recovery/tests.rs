@@ -117,7 +117,7 @@ fn a_group_whose_latest_history_has_a_quorum_is_not_stopped() {
 fn a_survivor_that_missed_a_split_of_a_lost_group_drops_no_later_part() {
     let (me, groups) = (nodes()[0], [1, 2, 3].map(GroupId::new));
     let (disk, survivor) = answers(me).swap_remove(3).unwrap();
-    let mut catalog = Catalog::default();
+    let (survivor, mut catalog) = (Replica { has_catalog: true, ..survivor }, Catalog::default());
     catalog.learn([(groups[1], 6), (groups[2], 7)].map(|(new, index)| {
         let (history, id, at) = (Some(OLD), entry(3, index), Bytes::new());
         let split = SplitFact { history, id, new, new_history: NEW, at };
