@@ -253,6 +253,9 @@ impl<'a> Run<'a> {
             let path = self.history.path(&file.piece);
             unusable.push(format!("{path} is missing, which reached {}", file.piece.end));
             self.has_damage = true;
+            if matches!(target, Target::Time(_)) {
+                return Err(Error::Gap { before: at, last: file.index(), unusable });
+            }
         }
         Ok(Replayed { at, is_newest, may_be_later, unusable })
     }

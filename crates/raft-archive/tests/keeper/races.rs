@@ -359,3 +359,12 @@ fn the_drill_finds_wrong_data_that_several_full_backups_share() {
         member.history().verify(Target::Newest, &Identities::default(), &mut Text::new());
     assert_has(&verified.unwrap_err().to_string(), "leads to another state");
 }
+
+#[test]
+fn a_time_that_may_be_in_the_newest_files_is_refused_if_only_their_seals_are_left() {
+    let mut member = Member::new(3600, keep(0, 0));
+    member.write("abc", 10);
+    member.store.lose(&member.store.paths("/log/")[2]);
+    assert_has(&member.restore(Target::Time(START + 21_000)), "--to-revision=2");
+    assert_eq!(member.restore(Target::Newest), "ab");
+}
