@@ -29,11 +29,13 @@ fn databases_that_lose_commits_or_are_exchanged_skip_no_command_and_keep_their_a
 }
 
 /// In the first, a snapshot without a history meets a database with one. In the second, a database
-/// outlives the snapshot that it was imported from.
+/// outlives the snapshot that it was imported from. In the third, it restarts inside of a split.
+/// In the fourth, the group that a recovery begins for a split is an orphan.
 #[test]
 fn seeds_with_databases_that_once_failed_pass() {
-    let plans = [Shard::plan(false), Shard::plan(false).events(4_000).databases()];
-    for (start, plan) in [250, 1823].into_iter().zip(plans) {
+    let short = |has_splits| Shard::plan(has_splits).events(4_000).databases();
+    let plans = [Shard::plan(false), short(false), short(true), short(true)];
+    for (start, plan) in [250, 1823, 10_040, 11_673].into_iter().zip(plans) {
         let config = Config { start, seeds: 1, ..Config::default() };
         assert_eq!(find_failure(&config, &plan, &|_| true).failures, []);
     }

@@ -182,7 +182,7 @@ impl Applier {
             self.machine.restore(&mut content).map_err(fault)?;
             self.machine.end_batch(covered)?;
             if let Some((records, machine)) = self.records.as_mut().zip(self.machine.durable()) {
-                records.begin(machine, (covered, self.lineage), &sessions)?;
+                records.begin(machine, (covered, self.lineage), (&sessions, &splits))?;
             }
         }
         (self.sessions, self.reached) = (sessions, covered);
@@ -196,7 +196,7 @@ impl Applier {
         let Some((records, machine)) = self.records.as_mut().zip(self.machine.durable()) else {
             return Ok(());
         };
-        records.commit(machine, (last, self.lineage), &self.sessions)
+        records.commit(machine, (last, self.lineage), (&self.sessions, &self.splits))
     }
 
     pub(crate) fn into_machine(self) -> Box<dyn StateMachine> {

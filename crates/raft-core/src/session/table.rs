@@ -147,11 +147,12 @@ impl SessionTable {
         self.sessions.get(&tag.client)?.executed.get(&tag.serial)?.answer.as_ref()
     }
 
-    /// The answers that are kept for the entries of this group, each with its index.
-    pub fn answers(&self) -> impl Iterator<Item = (Index, &Bytes)> {
-        self.kept.iter().filter_map(|at| {
-            let (client, serial) = *self.done.get(at)?;
-            let answer = self.answer(SessionTag { client, serial, answered: 0 })?;
+    /// The answers to entries of this group, each with its index, that a `table` keeps: this one,
+    /// or that [for a new group](Self::for_new_group).
+    pub fn answers_in<'a>(&self, table: &'a Self) -> impl Iterator<Item = (Index, &'a Bytes)> {
+        table.kept.iter().filter_map(|at| {
+            let (client, serial) = *table.done.get(at)?;
+            let answer = table.answer(SessionTag { client, serial, answered: 0 })?;
             Some((Index::new(at.get().checked_sub(self.inherited)?), answer))
         })
     }

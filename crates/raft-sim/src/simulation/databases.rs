@@ -135,8 +135,12 @@ impl Simulation {
 
     /// Whether the error is the refusal of a database that may not be of the log.
     fn may_refuse(&self, machine: usize, error: &FatalError) -> bool {
-        let is_foreign = self.group.databases.get(&machine).is_some_and(|it| it.is_foreign);
-        error.reason().contains(REFUSAL) && (is_foreign || self.group.oracle.is_forked)
+        error.reason().contains(REFUSAL)
+            && (self.has_foreign_database(machine) || self.group.oracle.is_forked)
+    }
+
+    pub(super) fn has_foreign_database(&self, machine: usize) -> bool {
+        self.group.databases.get(&machine).is_some_and(|it| it.is_foreign)
     }
 
     /// Handles an error of an applier. The operator moves a database away that was refused.

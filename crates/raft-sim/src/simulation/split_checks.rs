@@ -212,6 +212,10 @@ impl Simulation {
     pub(super) fn check_part_is_kept(&mut self, machine: usize) -> Check {
         let Some(process) = self.machines[machine].process() else { return Ok(()) };
         let (node, applier) = (self.machines[machine].id, &process.applier);
+        // A database of another history never had the part, and is about to be refused.
+        if applier.unconfirmed().is_some() && self.has_foreign_database(machine) {
+            return Ok(());
+        }
         let pending = applier.pending_split().map(|(id, _)| id);
         let mut ended = Vec::new();
         for (group, origin) in self.split_from(self.group.position) {

@@ -170,7 +170,7 @@ impl Applier {
             if records.lineage != self.lineage {
                 return Err(self.foreign("the group has another history"));
             }
-            records.end_replay(&mut self.sessions);
+            records.end_replay(&mut self.sessions, &mut self.splits);
         }
         self.reached = id;
         Ok(())

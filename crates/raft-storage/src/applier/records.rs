@@ -12,6 +12,7 @@ use bytes::{Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
 use raft_core::{Durable, EntryId, FatalError, HistoryId, Index, Membership, SessionTable};
 
+use super::split::Splits;
 use crate::fields::{put_bytes, put_history, put_id, take_history, take_id};
 
 const POSITION: u64 = 0;
@@ -36,13 +37,16 @@ impl Lineage {
     }
 }
 
+/// The sessions of a group, and its splits, which may have sessions for a new one.
+pub(super) type Sessions<'a> = (&'a SessionTable, &'a Splits);
+
 #[derive(Debug, Default)]
 pub(super) struct Records {
     /// The position that is stored.
     pub(super) last: EntryId,
     pub(super) lineage: Lineage,
-    /// [`SessionTable::oldest_answer`] at that position.
-    oldest_answer: u64,
+    /// [`SessionTable::oldest_answer`] at that position, of the group and of a pending split.
+    oldest_answers: [u64; 2],
     /// The stored answers that the replay has not reached.
     stored: BTreeMap<Index, Bytes>,
     unsaved: Vec<(Index, Bytes)>,
@@ -75,7 +79,7 @@ impl Records {
         if key == POSITION {
             self.last = take_id(reader)?;
             self.lineage = Lineage { history: take_history(reader)?, nonce: reader.u32("leader")? };
-            self.oldest_answer = reader.varint("oldest answer")?;
+            self.oldest_answers = [reader.varint("answer")?, reader.varint("answer of the part")?];
             return Ok(());
         }
         while reader.remaining() > 0 {
@@ -97,12 +101,14 @@ impl Records {
         &mut self,
         machine: &mut dyn Durable,
         position: (EntryId, Lineage),
-        sessions: &SessionTable,
+        sessions: Sessions<'_>,
     ) -> Result<(), FatalError> {
         let others = machine.records()?.into_iter().filter(|(key, _)| *key != POSITION);
         let mut changed: Vec<_> = others.map(|(key, _)| (key, None)).collect();
         // A database may outlive this snapshot, and then meet the entries before it.
-        self.unsaved = sessions.answers().map(|(index, answer)| (index, answer.clone())).collect();
+        let tables = sessions.1.pending.iter().map(|it| &it.sessions).chain([sessions.0]);
+        let answers: BTreeMap<_, _> = tables.flat_map(|it| sessions.0.answers_in(it)).collect();
+        self.unsaved = answers.into_iter().map(|(index, answer)| (index, answer.clone())).collect();
         let answers = self.take_answers(position.0.index.get());
         changed.retain(|(key, _)| answers.as_ref().is_none_or(|it| it.0 != *key));
         changed.extend(answers.into_iter().chain([self.position(position, sessions)]));
@@ -116,9 +122,10 @@ impl Records {
     }
 
     /// Makes the table equal to that of other nodes, when the replay has reached the position.
-    pub(super) fn end_replay(&mut self, sessions: &mut SessionTable) {
+    pub(super) fn end_replay(&mut self, sessions: &mut SessionTable, splits: &mut Splits) {
         self.stored.clear();
-        sessions.evict_before(self.oldest_answer);
+        sessions.evict_before(self.oldest_answers[0]);
+        splits.pending.iter_mut().for_each(|it| it.sessions.evict_before(self.oldest_answers[1]));
     }
 
     /// Commits the changes of the entries up to this position, unless it is stored already.
@@ -126,7 +133,7 @@ impl Records {
         &mut self,
         machine: &mut dyn Durable,
         position: (EntryId, Lineage),
-        sessions: &SessionTable,
+        sessions: Sessions<'_>,
     ) -> Result<(), FatalError> {
         let key = position.0.index.get();
         if key <= self.last.index.get() {
@@ -135,9 +142,10 @@ impl Records {
             return machine.commit(&[(POSITION, Some(Bytes::new()))], false);
         }
         let mut changed = vec![self.position(position, sessions)];
-        if self.batches.len() >= SWEPT_MIN.max(2 * self.swept) {
+        // The new group of a split gets answers that this one may have dropped since.
+        if sessions.1.pending.is_none() && self.batches.len() >= SWEPT_MIN.max(2 * self.swept) {
             let is_dropped = |_: &u64, indexes: &mut Vec<Index>| {
-                indexes.retain(|index| sessions.keeps_answer_of(*index));
+                indexes.retain(|index| sessions.0.keeps_answer_of(*index));
                 indexes.is_empty()
             };
             changed.extend(self.batches.extract_if(.., is_dropped).map(|(key, _)| (key, None)));
@@ -158,17 +166,17 @@ impl Records {
         (!out.is_empty()).then(|| (key, Some(out.freeze())))
     }
 
-    fn position(
-        &mut self,
-        at: (EntryId, Lineage),
-        sessions: &SessionTable,
-    ) -> (u64, Option<Bytes>) {
-        ((self.last, self.lineage), self.oldest_answer) = (at, sessions.oldest_answer());
+    fn position(&mut self, at: (EntryId, Lineage), sessions: Sessions<'_>) -> (u64, Option<Bytes>) {
+        let of_part = sessions.1.pending.as_ref().map_or(0, |it| it.sessions.oldest_answer());
+        (self.last, self.lineage) = at;
+        self.oldest_answers = [sessions.0.oldest_answer(), of_part];
         let mut out = BytesMut::new();
         put_id(&mut out, self.last);
         put_history(&mut out, self.lineage.history);
         out.extend(self.lineage.nonce.to_le_bytes());
-        put_varint(&mut out, self.oldest_answer);
+        for oldest in self.oldest_answers {
+            put_varint(&mut out, oldest);
+        }
         (POSITION, Some(out.freeze()))
     }
 }

@@ -210,7 +210,7 @@ pub(super) struct Splits {
 pub(super) struct Pending {
     pub(super) id: EntryId,
     pub(super) split: Split,
-    sessions: SessionTable,
+    pub(super) sessions: SessionTable,
 }
 
 /// What an entry of a split works on.

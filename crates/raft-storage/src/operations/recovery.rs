@@ -118,8 +118,8 @@ impl Planner<'_> {
         if splits.any(|it| it.new == new && catalog.has_outlived(new, it.new_history)) {
             return None;
         }
-        // The part has the keys of the groups that were split from the new one.
-        if self.survey.has_keys_of(new) {
+        // The part has the keys of the groups that were split from the new one, or of an orphan.
+        if self.survey.has_keys_of(new) || group.retired.values().any(|it| is_in_doubt(it.1)) {
             return Some(Task::Conflict);
         }
         stop_all(&group).or_else(|| Some(Task::Steps(vec![(source.leader?, Step::BeginFrom(old))])))
