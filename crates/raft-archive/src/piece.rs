@@ -35,13 +35,15 @@ pub fn format_time(millis: u64) -> String {
 /// Reads a time of RFC 3339, with `Z` or an offset, as milliseconds since 1970. A time without a
 /// zone is `None`, because a guess could be hours off.
 pub fn parse_time(text: &str) -> Option<u64> {
-    let text = text.trim().to_ascii_uppercase();
+    let text = text.trim().to_ascii_uppercase().replace(',', ".");
     let (local, offset) = if let Some(local) = text.strip_suffix('Z') {
         (local, 0)
     } else {
-        let (local, zone) = text.split_at_checked(text.len().checked_sub(6)?)?;
+        let (local, zone) = text.split_at(text.rfind(['+', '-'])?);
         let (sign, zone) = zone.split_at_checked(1)?;
-        let (hours, minutes) = zone.split_once(':')?;
+        let (hours, minutes) = zone.split_at_checked(2)?;
+        let minutes =
+            Some(minutes.strip_prefix(':').unwrap_or(minutes)).filter(|it| it.len() == 2)?;
         let part = |text: &str, end| text.parse::<u8>().ok().filter(|it| *it < end).map(i64::from);
         let offset = (part(hours, 24)? * 60 + part(minutes, 60)?) * 60_000;
         (local, [("+", -offset), ("-", offset)].into_iter().find(|(it, _)| *it == sign)?.1)
@@ -249,7 +251,11 @@ mod tests {
     fn a_time_needs_its_zone() {
         let noon = parse_time("2026-03-01T12:00:00Z").unwrap();
         assert_eq!(format_time(noon + 5), "2026-03-01T12:00:00.005Z");
-        for text in ["2026-03-01 13:30:00+01:30", "2026-03-01t07:00:00.000-05:00"] {
+        for text in [
+            "2026-03-01 13:30:00+01:30",
+            "2026-03-01t07:00:00.000-05:00",
+            "2026-03-01T13:00:00,0+0100",
+        ] {
             assert_eq!(parse_time(text), Some(noon), "{text}");
         }
         for text in ["2026-03-01T12:00:00", "yesterday", "", "2026-03-01T12:00:00+24:00", "äöüäö"]

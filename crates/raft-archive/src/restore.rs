@@ -332,6 +332,9 @@ impl<'a> Run<'a> {
         let (cause, locked) = loop {
             match patiently(state, |state| self.read(&file.piece, |file| take(state, file))) {
                 Ok(Ok(Some(taken))) => return Ok(Some(taken)),
+                Ok(Ok(None)) if self.wants_digest && self.differs_from_seals(file) => {
+                    break (format!("{path} has a damaged header"), None);
+                }
                 Ok(Ok(None)) => {
                     let cause = format!("{path} is for another key, or its header is damaged");
                     break (cause, Some(Error::Key(path)));
@@ -352,6 +355,14 @@ impl<'a> Run<'a> {
         self.unusable.push(cause);
         self.files.iter_mut().filter(|it| it.has_name_of(file)).for_each(|it| it.is_missing = true);
         Ok(None)
+    }
+
+    /// Whether the bytes of a file are not those that were sealed, which needs no key to tell.
+    fn differs_from_seals(&self, file: &File) -> bool {
+        let mut seals =
+            self.files.iter().filter(|it| it.has_name_of(file)).filter_map(|it| it.seal);
+        let is_other = |read| seals.all(|seal| seal.stored != read);
+        file.seal.is_some() && self.history.measure(&file.piece).is_ok_and(is_other)
     }
 
     /// Reads a file once; `None` if no key fits. The outer error is one of the store, and the inner

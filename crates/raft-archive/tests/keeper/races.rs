@@ -368,3 +368,26 @@ fn a_time_that_may_be_in_the_newest_files_is_refused_if_only_their_seals_are_lef
     assert_has(&member.restore(Target::Time(START + 21_000)), "--to-revision=2");
     assert_eq!(member.restore(Target::Newest), "ab");
 }
+
+#[cfg(feature = "age")]
+#[test]
+fn the_drill_of_a_point_tells_a_damaged_header_from_another_key() {
+    use age::secrecy::ExposeSecret as _;
+    use raft_archive::{Archive, Keeper, Recipients};
+
+    let (mut member, key) = (Member::new(10, keep(9, 0)), age::pq::Identity::generate());
+    let recipients = Recipients::parse([&*key.to_public().to_string()]).unwrap();
+    let archive = Archive::new(std::sync::Arc::clone(&member.store) as _, recipients);
+    member.keeper = Keeper::new(archive, member.text.1.clone(), member.schedule.clone(), 0);
+    member.write("ab", 15);
+    let keys = Identities::parse(key.to_string().expose_secret().as_bytes()).unwrap();
+    let has_damage = || {
+        let verified =
+            member.history().verify(Target::Time(START + 99_000), &keys, &mut Text::new());
+        verified.unwrap().has_damage
+    };
+    assert!(!has_damage());
+    let newest = member.store.paths("/full/").pop().unwrap();
+    member.store.files.lock().get_mut(&newest).unwrap()[100..104].copy_from_slice(b"AAAA");
+    assert!(has_damage());
+}

@@ -312,8 +312,13 @@ async fn encrypted_backups_need_their_key_and_reach_each_expiry_and_time() {
         let flags = [identity.clone(), format!("--to-revision={revision}")];
         assert_equal(&place.store(&cluster, &flags).await.unwrap(), &client, revision).await;
     }
-    let flags = [identity, format!("--to-time={time}")];
+    // Another history that cannot be listed does not hold up the one that is named.
+    let own = std::fs::read_dir(&place.0).unwrap().next().unwrap().unwrap().file_name();
+    let other = Path::new(&place.0).join("20200101T000000Z-00000000");
+    std::fs::write(&other, "").unwrap();
+    let flags = [identity, format!("--to-time={time}"), format!("--history={}", own.display())];
     assert_equal(&place.store(&cluster, &flags).await.unwrap(), &client, before).await;
+    std::fs::remove_file(other).unwrap();
 
     // A cluster that is founded in spite of the backups leaves them as they are.
     cluster.kill(0).await;

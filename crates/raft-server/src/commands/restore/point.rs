@@ -121,7 +121,14 @@ impl Point {
             failures += 1;
             match archive.all_histories() {
                 Err(error) if is_passing(&error) && state.retries(&error, failures) => {}
-                all => break all.map_err(|error| error.to_string())?,
+                Ok(all) => break all,
+                // Another history may be the one that cannot be listed.
+                Err(error) => {
+                    let named = self.history.as_ref().map(|name| archive.history(name));
+                    let is_there =
+                        |it: &History| it.catalogue().is_ok_and(|it| !it.fulls.is_empty());
+                    return named.filter(is_there).ok_or_else(|| error.to_string());
+                }
             }
         };
         let is_wanted = |it: &&History| self.history.as_ref().is_none_or(|name| name == it.name());
