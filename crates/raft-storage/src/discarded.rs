@@ -82,17 +82,18 @@ impl Copies {
         Ok(own.clone())
     }
 
-    /// Copies a log up to its first damaged entry. Returns `false` if the log cannot be read, which
-    /// may be the reason why it is discarded.
+    /// Copies a log up to its first damaged entry. Returns `false` if damage prevents that, which
+    /// may be the reason why it is discarded. An error of input is no proof of damage.
     pub fn keep_log(
         &self,
         group: GroupId,
         log: &Restored,
-        mut entries: impl FnMut(Range<Index>) -> Option<Vec<Entry>> + Send,
+        mut entries: impl FnMut(Range<Index>) -> Result<Vec<Entry>, SnapshotError> + Send,
     ) -> Result<bool, SnapshotError> {
         let first = log.snapshot.as_ref();
-        let Ok(state) = first.map(|it| self.snapshots.open_source(group, it.id)).transpose() else {
-            return Ok(false);
+        let state = match first.map(|it| self.snapshots.open_source(group, it.id)).transpose() {
+            Ok(state) => state,
+            Err(error) => return if is_damage(&error) { Ok(false) } else { Err(error) },
         };
         let mut next = log.covered().index.next();
         let hole = log.holes.iter().map(|it| it.id.index).find(|index| *index >= next);
@@ -100,14 +101,13 @@ impl Copies {
         let run = log.terms.iter().rfind(|(first, _)| *first < end);
         let last = run.map_or_else(|| log.covered(), |(_, term)| EntryId::new(*term, end.prev()));
         let pages = from_fn(move || {
-            let page = (next < end).then(|| entries(next..end).unwrap_or_default())?;
-            next = page.last().map_or(end, |it| it.id.index.next());
-            let items = page.iter().map(|it| Ok(encode_entry(it)));
-            Some(
-                items
-                    .chain(page.is_empty().then_some(Err(SnapshotError::Gone)))
-                    .collect::<Vec<_>>(),
-            )
+            let page = (next < end).then(|| entries(next..end))?;
+            next = page.iter().flatten().last().map_or(end, |it| it.id.index.next());
+            Some(match page {
+                Ok(page) if page.is_empty() => vec![Err(SnapshotError::Gone)],
+                Ok(page) => page.iter().map(|it| Ok(encode_entry(it))).collect(),
+                Err(error) => vec![Err(error)],
+            })
         });
         let history = newest_membership(log, log.last.index).and_then(Membership::history);
         let header = header(group, history.map(History::id), last, first);
@@ -134,7 +134,7 @@ impl Copies {
         self.keep(header(group, history, last, Some(&first)), state, empty()).map(|it| it.is_some())
     }
 
-    /// Returns the key of the copy, or `None` if its data cannot be read.
+    /// Returns the key of the copy, or `None` if its data is damaged.
     fn keep(
         &self,
         header: Bytes,
@@ -147,12 +147,14 @@ impl Copies {
         let key = GroupId::new(self.newest.fetch_add(1, Ordering::Relaxed));
         let pieces = from_fn(move || state.next_chunk().transpose());
         let pieces = pieces.filter(|piece| !piece.as_ref().is_ok_and(Bytes::is_empty));
-        let is_unreadable = AtomicBool::new(false);
+        let is_damaged = AtomicBool::new(false);
         let items = once(Ok(header)).chain(pieces).chain([Ok(Bytes::new())]).chain(entries);
-        let items = items.inspect(|item| is_unreadable.store(item.is_err(), Ordering::Relaxed));
+        let items = items.inspect(|item| {
+            is_damaged.store(item.as_ref().is_err_and(is_damage), Ordering::Relaxed);
+        });
         let none = Membership::default();
         let built = manager.build_of(key, crate::FIRST, &none, &mut SnapshotItems::new(items));
-        if is_unreadable.into_inner() { Ok(None) } else { built.map(|_| Some(key)) }
+        if is_damaged.into_inner() { Ok(None) } else { built.map(|_| Some(key)) }
     }
 
     /// All copies that can be read, the oldest first.
@@ -175,6 +177,10 @@ impl Copies {
         let mut old = manager.groups().into_iter().filter(|key| age(*key) > KEPT + RECENT);
         old.try_for_each(|key| manager.remove_group(key))
     }
+}
+
+const fn is_damage(error: &SnapshotError) -> bool {
+    !matches!(error, SnapshotError::Io(_))
 }
 
 fn meta(last_included: EntryId, membership: Membership) -> SnapshotMeta {
@@ -325,6 +331,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_damage_excuses_a_missing_copy() {
+        let copies =
+            Copies::new(Arc::new(SnapshotManager::in_memory()), || Duration::from_hours(1));
+        let id = EntryId::new(Term::new(1), Index::new(1));
+        let log = Restored { terms: vec![(id.index, id.term)], last: id, ..Restored::default() };
+        let keep =
+            |error: SnapshotError| copies.keep_log(GroupId::ZERO, &log, |_| Err(error.clone()));
+        assert_eq!(keep(SnapshotError::malformed("a checksum")), Ok(false));
+        assert!(keep(SnapshotError::io("too many open files")).is_err());
+    }
+
+    #[test]
     fn a_log_is_copied_once_however_often_it_is_discarded_and_stays_for_a_day() {
         let hours = Arc::new(AtomicU64::new(1));
         let clock = Arc::clone(&hours);
@@ -334,7 +352,7 @@ mod tests {
         let log = Restored { terms: vec![(id.index, id.term)], last: id, ..Restored::default() };
         for hour in [1, 2] {
             hours.store(hour, Ordering::Relaxed);
-            let entries = |_| Some(vec![Entry { id, payload: Payload::no_op() }]);
+            let entries = |_| Ok(vec![Entry { id, payload: Payload::no_op() }]);
             assert!(copies.keep_log(GroupId::ZERO, &log, entries).unwrap());
         }
         let left = [26, 32].map(|hour| {

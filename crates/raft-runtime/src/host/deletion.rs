@@ -8,7 +8,7 @@ use raft_core::{
     SnapshotError,
 };
 use raft_storage::operations::last_member_leaves;
-use raft_storage::{Applier, Discarded, Storage, newest_membership};
+use raft_storage::{Applier, Discarded, Storage, StorageError, newest_membership};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -180,11 +180,17 @@ impl GroupHost {
         if log.last == EntryId::ZERO {
             return Ok(log);
         }
-        let entries =
-            |range| self.with_storage(move |it| it.entries(id, range, READ_BYTES)).ok()?.ok();
+        let entries = |range| {
+            let read = self.with_storage(move |it| it.entries(id, range, READ_BYTES));
+            read.map_err(SnapshotError::io)?.map_err(|error| {
+                let is_input = matches!(error, StorageError::Io { .. });
+                if is_input { SnapshotError::io(error) } else { SnapshotError::Gone }
+            })
+        };
         let kept = self.inner.resources.opened.copies.keep_log(id, &log, entries);
-        if !kept.map_err(|error| StartError::NoCopy { group: id, reason: error.to_string() })? {
+        if kept != Ok(true) {
             self.check_running().map_err(|_| StartError::Stopped)?;
+            kept.map_err(|error| StartError::NoCopy { group: id, reason: error.to_string() })?;
             tracing::warn!(group = %id, "the log is damaged, so no copy of it is kept");
             return Ok(Restored::default());
         }
