@@ -9,12 +9,15 @@
 
 mod tracer;
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::LazyLock;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::lock::Mutex;
 use crate::typed::encoding::{COMPACT_REMEDY, Encoding};
 use crate::typed::state::State;
 
@@ -41,6 +44,10 @@ enum Kind {
 /// Integer types with the same `postcard` encoding, in ascending size.
 const NUMBERS: [[&str; 4]; 2] = [["u16", "u32", "u64", "u128"], ["i16", "i32", "i64", "i128"]];
 
+type Traced = BTreeMap<TypeId, (Shape, Option<String>)>;
+
+static TRACED: LazyLock<Mutex<Traced>> = LazyLock::new(Mutex::default);
+
 impl Shape {
     /// The parts of a state and its commands, and why one of them cannot be read. Named values
     /// describe themselves, so they only have to differ from all compact ones.
@@ -51,6 +58,11 @@ impl Shape {
                 |name: &str| (name.into(), NamedKind { label: name.into(), kind: kind.clone() });
             return (Self(["command", "state"].map(part).into()), None);
         }
+        // Each of thousands of groups needs the shape at its start.
+        TRACED.lock().entry(TypeId::of::<S>()).or_insert_with(Self::trace::<S>).clone()
+    }
+
+    fn trace<S: State>() -> (Self, Option<String>) {
         let mut shape = Self::default();
         let unreadable = [shape.add::<S::Command>("command"), shape.add::<S>("state")];
         let first = unreadable.into_iter().flatten().next();
@@ -295,6 +307,26 @@ mod tests {
         assert!(message.starts_with("command::V2::Buy: it is u64"), "{message}");
     }
 
+    #[test]
+    fn parts_behind_a_number_an_id_or_a_date_that_rejects_the_first_dummy_are_compared() {
+        #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+        #[serde(try_from = "String")]
+        struct Date;
+        impl TryFrom<String> for Date {
+            type Error = u8;
+            fn try_from(text: String) -> Result<Self, u8> {
+                (text.len() == 10).then_some(Self).ok_or(0)
+            }
+        }
+        #[derive(Deserialize)]
+        struct Order<T> {
+            id: std::num::NonZeroU64,
+            items: BTreeMap<Date, (Date, T)>,
+        }
+        let message = difference::<Order<u8>, Order<bool>>().unwrap();
+        assert!(message.starts_with("command.items{value}.1: it is u8"), "{message}");
+    }
+
     /// A type that rejects dummy values, or that recurses without end, stays unknown and is
     /// compatible.
     #[test]
@@ -308,7 +340,7 @@ mod tests {
         struct Never;
         impl From<u8> for Never {
             fn from(number: u8) -> Self {
-                assert_ne!(number, 0, "a value that is never stored");
+                assert!(number > 1, "a value that is never stored");
                 Self
             }
         }

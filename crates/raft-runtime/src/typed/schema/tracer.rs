@@ -3,6 +3,7 @@
 use std::any::type_name;
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -26,6 +27,23 @@ const ALL_PARTS_MAX: usize = 200_000;
 /// Maximum nesting, for recursive types.
 const DEPTH_MAX: usize = 64;
 
+/// The dummy values of each kind. A part gets the next one if its type rejects the one before.
+const NUMBERS: [u8; 2] = [1, 0];
+const LENGTHS: [usize; 6] = [0, 16, 12, 20, 32, 64];
+const TEXTS: [&str; 11] = [
+    "",
+    "1",
+    "name",
+    "2000-01-01T00:00:00Z",
+    "2000-01-01T00:00:00",
+    "2000-01-01",
+    "00:00:00",
+    "00000000-0000-4000-8000-000000000000",
+    "https://example.com/",
+    "name@example.com",
+    "1.0.0",
+];
+
 /// Records the parts of a type under this name. Returns the first one that needs field names.
 pub(super) fn record_parts<T: DeserializeOwned>(
     kinds: &mut BTreeMap<String, NamedKind>,
@@ -37,13 +55,16 @@ pub(super) fn record_parts<T: DeserializeOwned>(
         if notes.all_parts > ALL_PARTS_MAX {
             break;
         }
-        let location = Location::at(name);
+        let (location, visits) = (Location::at(name), notes.visits.clone());
         // A type may reject dummy values or panic on them. That is no error: the next value may get
         // further.
-        _ = catch_unwind(AssertUnwindSafe(|| {
+        let is_read = catch_unwind(AssertUnwindSafe(|| {
             T::deserialize(Part { notes: &mut notes, location }).is_ok()
         }));
-        if notes.visits.values().all(|(seen, variants)| seen >= variants) {
+        if let Some(path) = notes.last_dummy.take().filter(|_| !is_read.unwrap_or(false)) {
+            *notes.rejections.entry(path).or_default() += 1;
+            notes.visits = visits;
+        } else if notes.visits.values().all(|(seen, variants)| seen >= variants) {
             break;
         }
     }
@@ -56,6 +77,10 @@ struct Notes {
     kinds: BTreeMap<String, NamedKind>,
     /// For each enum, how often it was read, and its number of variants.
     visits: BTreeMap<String, (usize, usize)>,
+    /// For each number or text, how many dummy values its type has rejected.
+    rejections: BTreeMap<String, usize>,
+    /// The path of the last part, if that is a dummy value for which there is another one.
+    last_dummy: Option<String>,
     parts: usize,
     all_parts: usize,
     needs_names: Option<String>,
@@ -103,6 +128,7 @@ struct Part<'a> {
 impl Part<'_> {
     fn note(&mut self, kind: Kind) -> Result<(), Unreadable> {
         self.notes.parts += 1;
+        self.notes.last_dummy = None;
         if self.notes.parts > PARTS_MAX || self.location.depth > DEPTH_MAX {
             return Err(Unreadable);
         }
@@ -115,6 +141,14 @@ impl Part<'_> {
 
     fn value(&mut self, kind: &str) -> Result<(), Unreadable> {
         self.note(Kind::Value(kind.to_owned()))
+    }
+
+    /// The first of these values that the type has not rejected, or else the first.
+    fn dummy<T: Copy>(&mut self, values: &[T]) -> T {
+        let path = &self.location.path;
+        let value = values.get(self.notes.rejections.get(path).copied().unwrap_or_default());
+        self.notes.last_dummy = value.map(|_| path.clone());
+        *value.unwrap_or(&values[0])
     }
 
     /// Clears the names of this type, because some of them are aliases.
@@ -145,7 +179,7 @@ impl Part<'_> {
         self.note(Kind::Struct(fields.iter().map(ToString::to_string).collect()))?;
         let read = Cell::new(0);
         let value = visitor.visit_seq(self.parts(fields.len(), fields, &read));
-        if read.get() < fields.len() {
+        if read.get() < fields.len() && (value.is_ok() || self.notes.last_dummy.is_none()) {
             self.forget_names();
         }
         value
@@ -159,10 +193,10 @@ impl Part<'_> {
 
 /// Primitive values.
 macro_rules! values {
-    ($($method:ident $visit:ident $kind:literal $value:expr;)*) => {
+    ($($method:ident $visit:ident $kind:literal $values:expr, $convert:expr;)*) => {
         $(fn $method<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Unreadable> {
             self.value($kind)?;
-            visitor.$visit($value)
+            visitor.$visit($convert(self.dummy(&$values)))
         })*
     };
 }
@@ -171,24 +205,24 @@ impl<'de> Deserializer<'de> for Part<'_> {
     type Error = Unreadable;
 
     values! {
-        deserialize_bool visit_bool "bool" false;
-        deserialize_i8 visit_i8 "i8" 0;
-        deserialize_i16 visit_i16 "i16" 0;
-        deserialize_i32 visit_i32 "i32" 0;
-        deserialize_i64 visit_i64 "i64" 0;
-        deserialize_i128 visit_i128 "i128" 0;
-        deserialize_u8 visit_u8 "u8" 0;
-        deserialize_u16 visit_u16 "u16" 0;
-        deserialize_u32 visit_u32 "u32" 0;
-        deserialize_u64 visit_u64 "u64" 0;
-        deserialize_u128 visit_u128 "u128" 0;
-        deserialize_f32 visit_f32 "f32" 0.0;
-        deserialize_f64 visit_f64 "f64" 0.0;
-        deserialize_char visit_char "char" '0';
-        deserialize_str visit_str "text" "";
-        deserialize_string visit_str "text" "";
-        deserialize_bytes visit_bytes "bytes" b"";
-        deserialize_byte_buf visit_bytes "bytes" b"";
+        deserialize_bool visit_bool "bool" [false], identity;
+        deserialize_i8 visit_i8 "i8" NUMBERS, u8::cast_signed;
+        deserialize_i16 visit_i16 "i16" NUMBERS, From::from;
+        deserialize_i32 visit_i32 "i32" NUMBERS, From::from;
+        deserialize_i64 visit_i64 "i64" NUMBERS, From::from;
+        deserialize_i128 visit_i128 "i128" NUMBERS, From::from;
+        deserialize_u8 visit_u8 "u8" NUMBERS, From::from;
+        deserialize_u16 visit_u16 "u16" NUMBERS, From::from;
+        deserialize_u32 visit_u32 "u32" NUMBERS, From::from;
+        deserialize_u64 visit_u64 "u64" NUMBERS, From::from;
+        deserialize_u128 visit_u128 "u128" NUMBERS, From::from;
+        deserialize_f32 visit_f32 "f32" NUMBERS, From::from;
+        deserialize_f64 visit_f64 "f64" NUMBERS, From::from;
+        deserialize_char visit_char "char" ['0'], identity;
+        deserialize_str visit_str "text" TEXTS, identity;
+        deserialize_string visit_str "text" TEXTS, identity;
+        deserialize_bytes visit_bytes "bytes" LENGTHS, |length| &[0; 64][..length];
+        deserialize_byte_buf visit_bytes "bytes" LENGTHS, |length| &[0; 64][..length];
     }
 
     fn deserialize_option<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Unreadable> {
@@ -292,6 +326,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
     serde::forward_to_deserialize_any! { identifier ignored_any }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Unreadable> {
+        self.notes.last_dummy = None;
         self.notes.needs_names.get_or_insert(self.location.label);
         Err(Unreadable)
     }
