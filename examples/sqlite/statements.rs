@@ -41,12 +41,14 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
         return Ok(Err(refusal));
     }
     let rows = db.prepare_cached(sql).and_then(|mut statement| {
-        let columns = 0..statement.column_count();
         // Such a statement is empty, or one like COMMIT and ATTACH.
-        if statement.readonly() && columns.is_empty() {
+        if statement.readonly() && statement.column_count() == 0 {
             return Ok(Err("a replicated statement has to write or to return rows".to_owned()));
         }
-        let texts = |row: &Row<'_>| columns.clone().map(|it| row.get_ref(it).map(text)).collect();
+        // A cached statement learns of a changed table only when it runs.
+        let texts = |row: &Row<'_>| {
+            (0..row.as_ref().column_count()).map(|it| row.get_ref(it).map(text)).collect()
+        };
         statement.query_map(params_from_iter(parameters), texts)?.collect::<Result<_, _>>().map(Ok)
     });
     match rows.as_ref().err().and_then(Error::sqlite_error_code) {

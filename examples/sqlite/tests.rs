@@ -44,6 +44,17 @@ fn a_statement_that_would_stop_or_part_the_nodes_gets_an_answer() {
 }
 
 #[test]
+fn a_statement_that_is_repeated_has_the_columns_of_the_present_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut db = Sqlite::open(directory.path().join("db")).unwrap();
+    let mut run = |sql: &str| db.apply((sql.to_owned(), Vec::new())).unwrap().unwrap();
+    run("CREATE TABLE t AS SELECT 1 AS a");
+    assert_eq!(run("SELECT * FROM t"), [["1"]]);
+    run("ALTER TABLE t ADD b DEFAULT 2");
+    assert_eq!(run("SELECT * FROM t"), [["1", "2"]]);
+}
+
+#[test]
 fn a_backup_may_have_other_pages_but_no_schema_that_undoes_a_batch() {
     let directory = tempfile::tempdir().unwrap();
     let machine = |name: &str, sql: &str| {
