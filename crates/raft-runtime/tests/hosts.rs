@@ -29,9 +29,13 @@ impl State for Word {
         self.0 = word;
     }
 
-    /// The new group gets the end of the word.
+    /// The new group gets the end of the word, or what follows a bar.
     fn split_group(&mut self, _new: GroupId, end: &[u8]) -> Result<Self, String> {
         assert_ne!(end, b"panic", "as requested");
+        if let Some((head, tail)) = self.0.clone().split_once('|').filter(|_| end == b"|") {
+            head.clone_into(&mut self.0);
+            return Ok(Self(tail.to_owned()));
+        }
         let rest = self.0.as_bytes().strip_suffix(end).ok_or("the word has another end")?.len();
         Ok(Self(self.0.split_off(rest)))
     }

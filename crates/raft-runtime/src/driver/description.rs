@@ -1,19 +1,25 @@
 //! What the members of a group ask each other about their programs and states.
 //! `docs/internals/WIRE_FORMAT.md` has the bytes. Versions up to 0.2 answer with none.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
 use raft_core::{GroupId, Index, NodeId, SessionTag};
 use raft_net::RequestError;
-use raft_storage::operations::GroupFact;
-use tokio::time::timeout;
+use raft_storage::operations::Fact;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 
 use crate::driver::running::Running;
 
 const DESCRIBE: u8 = 6;
 const ANSWER: u8 = 7;
+
+/// A peer that sends messages and takes no request is given up after this many attempts, because a
+/// transport need not have requests.
+const ATTEMPTS_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
@@ -33,12 +39,13 @@ pub(crate) struct Description {
     pub(crate) version: u32,
     /// The highest version that it knows all members to have run.
     pub(crate) reached: u32,
-    pub(crate) names_sessions: bool,
     pub(crate) has_snapshot: bool,
     /// Whether the groups that its node has started have states of several types.
     pub(crate) has_other_types: bool,
     pub(crate) fingerprints: Vec<(Index, u64)>,
     pub(crate) types: Bytes,
+    /// What its catalog says of the programs of nodes.
+    pub(crate) programs: Vec<Fact>,
 }
 
 /// Why a peer has not described its replica.
@@ -84,7 +91,7 @@ impl Description {
         let mut out = BytesMut::new();
         out.put_u32_le(self.version);
         out.put_u32_le(self.reached);
-        let flags = [self.names_sessions, self.has_snapshot, self.has_other_types];
+        let flags = [self.has_snapshot, self.has_other_types];
         out.put_u8(flags.iter().rfold(0, |bits, flag| bits << 1 | u8::from(*flag)));
         put_varint(&mut out, self.fingerprints.len() as u64);
         for (index, fingerprint) in &self.fingerprints {
@@ -93,6 +100,7 @@ impl Description {
         }
         put_varint(&mut out, self.types.len() as u64);
         out.put_slice(&self.types);
+        out.extend(Fact::encode_all(&self.programs));
         out.freeze()
     }
 
@@ -102,16 +110,16 @@ impl Description {
         let fingerprints = (0..it.count("fingerprints", 9)?)
             .map(|_| Ok((Index::new(it.varint("index")?), it.u64("fingerprint")?)))
             .collect::<Result<_, _>>()?;
-        let [names_sessions, has_snapshot, has_other_types] = [1, 2, 4].map(|bit| flags & bit != 0);
+        let [has_snapshot, has_other_types] = [1, 2].map(|bit| flags & bit != 0);
         let types = it.bytes("types")?;
         Ok(Self {
             version,
             reached,
-            names_sessions,
             has_snapshot,
             has_other_types,
             fingerprints,
             types,
+            programs: Fact::decode_all(it.into_rest())?,
         })
     }
 }
@@ -128,11 +136,11 @@ impl Running {
         Description {
             version: self.application_version,
             reached: catalog.version(self.group).max(seen.filter(|_| is_member).unwrap_or(0)),
-            names_sessions: catalog.of(self.group).contains(&GroupFact::NamesSessions),
             has_snapshot: with_types && !self.metrics.snapshots.list_of(self.group).is_empty(),
             has_other_types: self.knowledge.types.lock().len() > 1,
             fingerprints: self.shared.health.fingerprints.lock().clone(),
             types: types.unwrap_or_default().into(),
+            programs: catalog.programs().collect(),
         }
     }
 
@@ -158,7 +166,52 @@ impl Running {
         with_types: bool,
     ) -> Result<Description, Undescribed> {
         let limit = self.timeouts.handover_timeout;
-        let bytes = self.ask(node, Question::Describe { with_types }, limit).await?;
-        Description::decode(bytes).map_err(|_| Undescribed::Absent)
+        let answer = self.ask(node, Question::Describe { with_types }, limit).await;
+        let answer = answer.and_then(|it| Description::decode(it).map_err(|_| Undescribed::Absent));
+        if !matches!(answer, Err(Undescribed::NotSent | Undescribed::Silent)) {
+            let own = Fact::Program { node, is_current: answer != Err(Undescribed::Old) };
+            let others = answer.iter().flat_map(|it| &it.programs).cloned();
+            self.remember(others.chain([own])).await;
+        }
+        answer
+    }
+
+    /// Like [`describe`](Self::describe), for a peer whose connection may not be complete yet.
+    pub(crate) async fn describe_new(
+        &self,
+        node: NodeId,
+        with_types: bool,
+    ) -> Result<Description, Undescribed> {
+        let mut answer = self.describe(node, with_types).await;
+        for _ in 1..ATTEMPTS_MAX {
+            if answer == Err(Undescribed::NotSent) {
+                sleep(self.timeouts.retry_interval).await;
+                answer = self.describe(node, with_types).await;
+            }
+        }
+        answer
+    }
+
+    /// Asks a peer that has connected for its program, which has to be known when it is down.
+    pub(crate) fn greet(self: &Arc<Self>, node: NodeId) {
+        if self.allows_downgrade || self.knowledge.catalog.lock().is_current(node) {
+            return;
+        }
+        // One of the many groups of a host asks for all.
+        let peer = self.knowledge.peer(node);
+        if peer.try_lock().is_ok_and(|mut it| !std::mem::replace(&mut it.is_greeted, true)) {
+            let own = Arc::clone(self);
+            tokio::spawn(async move { drop(own.describe_new(node, false).await) });
+        }
+    }
+
+    /// Stores facts, so that they are known after a restart with a member down.
+    pub(crate) async fn remember(&self, facts: impl IntoIterator<Item = Fact>) {
+        let knowledge = Arc::clone(&self.knowledge);
+        let is_news = !knowledge.catalog.lock().learn(facts).is_empty();
+        // A host saves the facts of its many groups together.
+        if is_news && self.metrics.group.is_none() {
+            drop(spawn_blocking(move || knowledge.try_save()).await);
+        }
     }
 }

@@ -362,6 +362,7 @@ impl GroupLoop {
                 self.shared.event_log.record(Event::PeerConnected { peer: peer.node });
                 self.shared.set_refusal(peer.node, None);
                 self.watch.newcomer.iter_mut().for_each(|it| it.forget(peer.node));
+                self.running.greet(peer.node);
                 self.node.handle_connected(now, peer.node);
             }
             TransportEvent::PeerDown(node) => {

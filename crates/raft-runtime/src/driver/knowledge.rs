@@ -41,6 +41,8 @@ pub(crate) struct Types {
 pub(crate) struct PeerProgram {
     /// Whether its library is later than version 0.2.
     pub(crate) is_current: Option<bool>,
+    /// Whether it was asked for that after it connected.
+    pub(crate) is_greeted: bool,
     /// It has not answered, and is not asked for that again before this time.
     pub(crate) silent_until: Option<Instant>,
     /// It has let an exchange of catalogs time out, and is left out of those until this time.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use raft_core::{Index, NodeId};
 use raft_storage::operations::{Fact, GroupFact};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::driver::description::Undescribed;
@@ -58,7 +57,7 @@ impl Raft {
                 return Err(ReadError::Stopped);
             }
         }
-        self.remember(GroupFact::Version(version)).await;
+        self.node.remember([Fact::Group(self.group(), GroupFact::Version(version))]).await;
         Ok(())
     }
 
@@ -106,24 +105,22 @@ impl Raft {
         // The first entry gives a group its history, which proves that no member is of version 0.1.
         drop(timeout_at(deadline, self.wait_applied(Index::new(1))).await);
         let membership = self.membership().await;
-        let (mut current, mut has_silent) = (Vec::new(), false);
-        for node in membership.members().keys().filter(|node| **node != self.id()) {
+        let mut silent = Vec::new();
+        for (node, member) in membership.members().iter().filter(|it| *it.0 != self.id()) {
             match self.is_current(*node).await {
-                Some(true) => current.push(*node),
+                Some(true) => {}
                 Some(false) => return false,
-                None => has_silent = true,
+                // A member without a recorded disk has never taken part, in any version.
+                None => silent.extend(member.incarnation.map(|_| *node)),
             }
         }
-        let mut names = !has_silent || self.node.description(false).names_sessions;
-        for node in current {
-            names =
-                names || self.node.describe(node, false).await.is_ok_and(|it| it.names_sessions);
-        }
-        names &= membership.history().is_some() && membership.members().contains_key(&self.id());
-        if names {
-            self.remember(GroupFact::NamesSessions).await;
-        }
-        names
+        let catalog = self.node.knowledge.catalog.lock();
+        // An operation may move a group of a host to any node.
+        let may_move_to_old = self.node.metrics.group.is_some() && catalog.has_old_node();
+        silent.iter().all(|node| catalog.is_current(*node))
+            && !may_move_to_old
+            && membership.history().is_some()
+            && membership.members().contains_key(&self.id())
     }
 
     /// Whether the library of a node is later than version 0.2; `None` if it does not answer.
@@ -141,15 +138,5 @@ impl Raft {
             }
         }
         peer.is_current
-    }
-
-    /// Stores a fact of this group, so that it is known after a restart with a member down.
-    async fn remember(&self, fact: GroupFact) {
-        let knowledge = std::sync::Arc::clone(&self.node.knowledge);
-        let is_news = !knowledge.catalog.lock().learn([Fact::Group(self.group(), fact)]).is_empty();
-        // A host saves the facts of its many groups together.
-        if is_news && self.node.metrics.group.is_none() {
-            drop(spawn_blocking(move || knowledge.try_save()).await);
-        }
     }
 }

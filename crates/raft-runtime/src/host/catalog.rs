@@ -127,12 +127,13 @@ impl GroupHost {
     /// `None` if it does not answer.
     pub(super) async fn exchange(&self, node: NodeId, news: &[Fact]) -> Option<()> {
         let mut answer = self.tell(node, 0, page(&mut news.iter().cloned())).await?;
+        // Version 0.2 answers with nothing.
+        self.catalog().learn([Fact::Program { node, is_current: !answer.is_empty() }]);
         let mut theirs = Vec::new();
         while answer.first() == Some(&MORE) {
             theirs.extend(Fact::decode_all(answer.slice(1..)).ok()?);
             answer = self.tell(node, theirs.len() as u64, Vec::new()).await?;
         }
-        // Version 0.2 answers with nothing.
         if answer.first() == Some(&LAST) {
             theirs.extend(Fact::decode_all(answer.slice(1..)).ok()?);
             let mut known = Catalog::default();
@@ -201,6 +202,7 @@ impl GroupHost {
     pub(super) async fn keep_catalog(self) {
         let (mut stopped, mut pause) = (self.inner.stopped.clone(), 1);
         let unit = self.inner.settings.config.election_timeout_max;
+        self.catalog().learn([Fact::Program { node: self.id(), is_current: true }]);
         for round in 0_u32.. {
             if pause < PAUSE_MAX {
                 Introductions::new(&self).exchange(&[]).await;

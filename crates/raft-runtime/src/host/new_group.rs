@@ -9,7 +9,7 @@ use raft_core::{EntryId, GroupId};
 use raft_storage::operations::{Fact, GroupFact};
 use raft_storage::{Applier, NewGroup, Split, SplitStep};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::driver::snapshot_thread::GroupQueue;
 use crate::error::{ReadError, StartError};
@@ -204,6 +204,7 @@ impl GroupHost {
                 }
             }
             if leads && may_end {
+                self.try_split_in_part(split).await;
                 // The next round repeats a proposal that fails.
                 if group.submit(SplitStep::End(id).payload(), Instant::now(), false).await.is_ok() {
                     self.try_split_again(group, split).await;
@@ -219,6 +220,18 @@ impl GroupHost {
         let (new, at) = (split.new, split.at.clone());
         if group.with_applier(move |it| it.check_split(new, &at).is_ok()).await == Ok(true) {
             self.spread(vec![Fact::Group(group.group(), GroupFact::Repeatable(new))]);
+        }
+    }
+
+    /// Finds out whether the consent of a backup of the new group proves that it is older.
+    async fn try_split_in_part(&self, split: &Split) {
+        let (new, at) = (split.new, split.at.clone());
+        let Some(part) = self.raft(new) else { return };
+        let refuses = part.with_applier(move |it| it.check_split(new, &at).is_err());
+        if timeout(self.inner.settings.config.election_timeout_max, refuses).await == Ok(Ok(true)) {
+            let fact = Fact::Group(new, GroupFact::Bounded);
+            self.catalog().learn([fact.clone()]);
+            self.spread(vec![fact]);
         }
     }
 

@@ -375,7 +375,11 @@ impl Operation {
         // A group may have moved to nodes that no replica at hand names.
         let catalog = &survey.catalog;
         let needs_all = if let Goal::Restore(id, Backup::Unwritten(_)) = self.goal {
-            !catalog.splits(id).is_empty() || catalog.source_of(id).is_some()
+            !catalog.splits(id).is_empty()
+                || catalog.source_of(id).is_some()
+                || survey.may_run_elsewhere(id)
+        } else if let Goal::Delete(id, false) = self.goal {
+            survey.groups.contains_key(&id) && survey.unseen_histories(id).next().is_some()
         } else {
             matches!(self.goal, Goal::Recover) && Planner::new(survey, places).would_replace()
         };

@@ -230,6 +230,89 @@ async fn the_restore_of_a_group_that_was_split_off_waits_for_the_node_of_the_old
     cluster.end().await;
 }
 
+/// Group 1 was restored on the nodes 1 and 2, which are down. Node 3 has a replaced replica.
+async fn with_unseen_history() -> Cluster {
+    let mut cluster = Cluster::new(3, 1).await;
+    cluster.read(3, 1).await;
+    cluster.stop(3).await;
+    let restore = cluster[1].restore_group(ID, nodes(&[1, 2]), backup("unseen"));
+    in_time(restore.without([node(3)])).await.unwrap();
+    cluster.start(3).await;
+    cluster[3].placements().await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_waits_for_a_history_that_only_the_catalog_shows_or_ends_it_too() {
+    let mut cluster = with_unseen_history().await;
+    await_silence(cluster[3].delete_group(ID), 1).await;
+    in_time(cluster[3].delete_group(ID).without([node(1), node(2)])).await.unwrap();
+    for member in [1, 2] {
+        cluster.start(member).await;
+        until(async || cluster[member].list().is_empty().then_some(())).await;
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_waits_for_a_history_that_only_the_catalog_shows_or_stops_it() {
+    let mut cluster = with_unseen_history().await;
+    let restore = || cluster[3].restore_group(ID, nodes(&[3]), backup("saved"));
+    await_silence(restore(), 1).await;
+    in_time(restore().without([node(1), node(2)])).await.unwrap();
+    for member in [1, 2] {
+        cluster.start(member).await;
+        until(async || (cluster[member].counts().stopped == 1).then_some(())).await;
+    }
+    assert_eq!(in_time(cluster[3].recover()).await, Err(OperationError::Conflict(vec![ID])));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_from_before_a_split_is_refused_for_the_new_group() {
+    let (cluster, new) = (Cluster::new(1, 1).await, GroupId::new(9));
+    cluster.write(1, 1, "head|tail").await;
+    in_time(cluster[1].split(ID, new, "|")).await.unwrap();
+    let restore = |word| cluster[1].restore_group(new, nodes(&[1]), backup(word));
+    let refused = in_time(restore("head|tail")).await;
+    assert!(matches!(&refused, Err(OperationError::Invalid(it)) if it.contains("group 1 serves")));
+    in_time(restore("tale")).await.unwrap();
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_was_an_orphan_and_was_restored_stops_when_it_loses_its_keys_again() {
+    let (mut cluster, new) = (Cluster::new(2, 0).await, GroupId::new(9));
+    in_time(cluster[1].create_groups([ID], nodes(&[1]))).await.unwrap();
+    cluster.write(1, 1, "ab").await;
+    in_time(cluster[1].split(ID, new, "b")).await.unwrap();
+    in_time(cluster[1].delete_group(new)).await.unwrap();
+    for word in ["ab", "a"] {
+        in_time(cluster[1].restore_group(ID, nodes(&[1]), backup(word))).await.unwrap();
+    }
+    in_time(cluster[1].restore_group(new, nodes(&[1, 2]), backup("b"))).await.unwrap();
+    in_time(cluster[1].raft(new).unwrap().remove_member(node(1))).await.unwrap();
+    until(async || (cluster[1].list().len() == 1).then_some(())).await;
+    cluster.stop(2).await;
+    let restore = cluster[1].restore_group(ID, nodes(&[1]), backup("ab"));
+    in_time(restore.without([node(2)])).await.unwrap();
+    cluster.start(2).await;
+    until(async || (cluster[2].counts().stopped == 1).then_some(())).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_split_that_has_happened_is_done_although_the_old_group_was_deleted_since() {
+    let (cluster, new) = (Cluster::new(1, 1).await, GroupId::new(9));
+    cluster.write(1, 1, "ab").await;
+    in_time(cluster[1].split(ID, new, "b")).await.unwrap();
+    in_time(cluster[1].delete_group(ID)).await.unwrap();
+    in_time(cluster[1].split(ID, new, "b")).await.unwrap();
+    cluster.end().await;
+}
+
 /// Runs an operation until it says that it waits for this node.
 async fn await_silence(operation: Operation, id: u64) {
     let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();

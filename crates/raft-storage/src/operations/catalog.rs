@@ -22,6 +22,11 @@ pub enum Fact {
         generation: u64,
         address: Option<Bytes>,
     },
+    /// A node was seen with version 0.2 of the library, or with a later one, which counts more.
+    Program {
+        node: NodeId,
+        is_current: bool,
+    },
     Group(GroupId, GroupFact),
 }
 
@@ -44,8 +49,14 @@ pub enum GroupFact {
     },
     /// All members have run this version of the application.
     Version(u32),
-    /// All members have run a version of the library that gives sessions random ids.
-    NamesSessions,
+    /// The state of this new group refuses the split that made it, so a backup that agrees is older.
+    Bounded,
+    /// The fingerprint of the backup with which the node was bootstrapped, in this version of the
+    /// application. Only a node with one group has it, which passes no facts on.
+    Backup {
+        version: u32,
+        fingerprint: u64,
+    },
 }
 
 /// One history takes the place of another.
@@ -57,9 +68,11 @@ pub struct Replacement {
     pub upto: EntryId,
     /// Whether the new history continues from that entry, and so has applied the splits up to it.
     pub continues: bool,
-    /// The groups of the other known splits, each with whether the new history has its part. A
-    /// restore adds its own group if it knows that this has been an orphan.
+    /// The groups of the other known splits, each with whether the new history has its part.
     pub parts: Vec<(GroupId, bool)>,
+    /// The histories of other groups that had taken the keys of this one, and had them no longer
+    /// when it was restored.
+    pub outlasts: Vec<HistoryId>,
 }
 
 impl Replacement {
@@ -124,6 +137,7 @@ impl Standing {
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     nodes: BTreeMap<NodeId, (u64, Option<Bytes>)>,
+    programs: BTreeMap<NodeId, bool>,
     groups: BTreeMap<GroupId, Vec<GroupFact>>,
     /// The old group of each one that was split off.
     sources: BTreeMap<GroupId, GroupId>,
@@ -154,10 +168,8 @@ impl Fact {
         !matches!(
             self,
             Self::Node { .. }
-                | Self::Group(
-                    _,
-                    GroupFact::Created(_) | GroupFact::Version(_) | GroupFact::NamesSessions
-                )
+                | Self::Program { .. }
+                | Self::Group(_, GroupFact::Created(_) | GroupFact::Version(_))
         )
     }
 }
@@ -175,8 +187,24 @@ impl Catalog {
             generation: *generation,
             address: address.clone(),
         });
-        let groups = self.groups.iter();
+        let (nodes, groups) = (nodes.chain(self.programs()), self.groups.iter());
         nodes.chain(groups.flat_map(|(id, all)| all.iter().map(|it| Fact::Group(*id, it.clone()))))
+    }
+
+    /// The facts about the programs of nodes.
+    pub fn programs(&self) -> impl Iterator<Item = Fact> {
+        self.programs.iter().map(|(node, it)| Fact::Program { node: *node, is_current: *it })
+    }
+
+    /// Whether a node was seen with a later version than 0.2.
+    pub fn is_current(&self, node: NodeId) -> bool {
+        self.programs.get(&node) == Some(&true)
+    }
+
+    /// Whether a node that was not drained was only seen with version 0.2.
+    pub fn has_old_node(&self) -> bool {
+        let is_drained = |node| self.nodes.get(node).is_some_and(|it| it.1.is_none());
+        self.programs.iter().any(|(node, is_current)| !is_current && !is_drained(node))
     }
 
     /// Whether it has this fact, or one that outdates it.
@@ -185,6 +213,7 @@ impl Catalog {
             Fact::Node { node, generation, address } => {
                 self.nodes.get(node).is_some_and(|it| (it.0, &it.1) >= (*generation, address))
             }
+            Fact::Program { node, is_current } => self.programs.get(node) >= Some(is_current),
             Fact::Group(id, GroupFact::Version(version)) => self.version(*id) >= *version,
             Fact::Group(id, fact) => self.of(*id).contains(fact),
         }
@@ -200,6 +229,10 @@ impl Catalog {
             Fact::Node { node, generation, address } => {
                 let before = self.nodes.insert(node, (generation, address));
                 before.map(|(generation, address)| Fact::Node { node, generation, address })
+            }
+            Fact::Program { node, is_current } => {
+                let before = self.programs.insert(node, is_current);
+                before.map(|is_current| Fact::Program { node, is_current })
             }
             Fact::Group(id, fact) => {
                 if let GroupFact::Split(split) = &fact {
@@ -331,10 +364,16 @@ impl Catalog {
 
     /// Whether a group has ended, and no known history of it goes on.
     pub fn has_ended(&self, group: GroupId) -> bool {
-        let is_current = |it| self.standing(group, Some(it), EntryId::ZERO) == Standing::Current;
-        let goes_on = |it: &GroupFact| matches!(it, GroupFact::Begun(it) if is_current(*it));
-        let facts = self.of(group);
-        facts.iter().any(|it| matches!(it, GroupFact::Ended { .. })) && !facts.iter().any(goes_on)
+        self.of(group).iter().any(|it| matches!(it, GroupFact::Ended { .. }))
+            && self.later_histories(group).next().is_none()
+    }
+
+    /// The histories of a group that have replaced others, and that may run.
+    pub(super) fn later_histories(&self, group: GroupId) -> impl Iterator<Item = HistoryId> {
+        let facts = self.of(group).iter();
+        let begun =
+            facts.filter_map(|it| if let GroupFact::Begun(it) = it { Some(*it) } else { None });
+        begun.filter(move |it| self.standing(group, Some(*it), EntryId::ZERO) == Standing::Current)
     }
 
     /// Whether the group of a split has begun and was deleted since, so that the split may end.
@@ -371,38 +410,34 @@ impl Catalog {
         if let Some(it) = successors.max_by_key(|it| it.upto) {
             return Standing::Replaced { by: it.by, has_more: last > it.upto };
         }
-        let mut new = (group, history);
+        let (mut new, mut history, mut outlasted) = (group, history, Vec::<HistoryId>::new());
         for old in self.line_of(group).skip(1) {
-            let Some(split) = self.splits(old).into_iter().find(|it| self.stems_from(new, it))
-            else {
-                break;
-            };
-            if self.replacements(old, true).any(|it| it.may_have_part(split)) {
+            let later = || self.replacements(new, true);
+            let is_later = later().any(|it| Some(it.by) == history);
+            let is_source =
+                |it: &&SplitFact| it.new == new && (is_later || history == Some(it.new_history));
+            let Some(split) = self.splits(old).into_iter().find(is_source) else { break };
+            outlasted.extend(later().filter(|_| is_later).flat_map(|it| &it.outlasts));
+            let has_keys =
+                |it: &Replacement| it.may_have_part(split) && !outlasted.contains(&it.by);
+            if self.replacements(old, true).any(has_keys) {
                 return Standing::Orphan { old };
             }
-            new = (old, split.history);
+            (new, history) = (old, split.history);
         }
         Standing::Current
     }
 
-    /// Whether a history has its keys by this split, and not by a restore that knew of their loss.
-    fn stems_from(
-        &self,
-        (group, history): (GroupId, Option<HistoryId>),
-        split: &SplitFact,
-    ) -> bool {
-        let later = || self.replacements(group, true);
-        split.new == group
-            && (history == Some(split.new_history)
-                || later().any(|it| Some(it.by) == history)
-                    && !later().any(|it| it.parts.contains(&(group, false))))
-    }
-
-    /// Whether a group from which this one was split may ever have got its keys back.
-    pub(super) fn was_orphaned(&self, group: GroupId) -> bool {
-        self.line_of(group).zip(self.line_of(group).skip(1)).any(|(new, old)| {
-            let mut splits = self.splits(old).into_iter().filter(|it| it.new == new);
-            splits.any(|split| self.replacements(old, true).any(|it| it.may_have_part(split)))
-        })
+    /// The histories that may have got the keys of a group back, in those from which it was split.
+    pub(super) fn takers_of_keys(&self, group: GroupId) -> Vec<HistoryId> {
+        let mut all = Vec::new();
+        for (new, old) in self.line_of(group).zip(self.line_of(group).skip(1)) {
+            let splits = self.splits(old);
+            let has_keys = |it: &&Replacement| {
+                splits.iter().any(|split| split.new == new && it.may_have_part(split))
+            };
+            all.extend(self.replacements(old, true).filter(has_keys).map(|it| it.by));
+        }
+        all
     }
 }

@@ -199,8 +199,11 @@ impl Planner<'_> {
         let missed: Vec<_> = missed.map(|it| it.new).collect();
         let is_cut = |new: &GroupId| self.survey.has_keys_of(*new) || catalog.has_ended(*new);
         let cuts: Vec<_> = missed.iter().copied().filter(is_cut).collect();
-        // A later cut could take a part with it that no other group has.
-        if !missed.starts_with(&cuts) || !cuts.is_empty() && !best.has_catalog {
+        // A cut could take keys with it that no other group has: those of an earlier part, or those
+        // of a lost group that had a share of its own.
+        let drops_keys =
+            !missed.starts_with(&cuts) || cuts.iter().any(|it| self.survey.misses_keys_of(*it));
+        if drops_keys || !cuts.is_empty() && !best.has_catalog {
             return Some(Task::Conflict);
         }
         let keeps_copy = self.keeps_copies || !best.has_catalog;

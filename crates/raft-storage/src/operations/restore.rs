@@ -10,7 +10,8 @@ use raft_core::{
 use super::plan::unsettled;
 use super::recovery::{highest, resume, stop_all};
 use super::{
-    ALL, Catalog, Fact, GroupFact, Place, Planner, Replacement, SplitFact, Standing, Survive, Task,
+    ALL, Catalog, Fact, Group, GroupFact, Place, Planner, Replacement, SplitFact, Standing,
+    Survive, Task,
 };
 
 const TERM_GAP_MAX: u64 = 10_000;
@@ -26,6 +27,7 @@ pub struct Beginning {
     replaces: BTreeMap<Option<HistoryId>, EntryId>,
     continues: bool,
     parts: Vec<(GroupId, bool)>,
+    outlasts: Vec<HistoryId>,
     pub keeps_copy: bool,
 }
 
@@ -54,6 +56,7 @@ impl Beginning {
             replaces: [(history, step.last)].into(),
             continues: true,
             parts: missed.map(|it| (it.new, !step.cuts.contains(&it.new))).collect(),
+            outlasts: Vec::new(),
             keeps_copy: step.keeps_copy,
         }
     }
@@ -82,8 +85,8 @@ impl Beginning {
     /// The facts that a node stores before it writes the history `by`.
     pub fn facts(&self, id: GroupId, by: HistoryId) -> impl Iterator<Item = Fact> {
         self.replaces.iter().map(move |(old, upto)| {
-            let (continues, parts) = (self.continues, self.parts.clone());
-            let it = Replacement { old: *old, by, upto: *upto, continues, parts };
+            let Self { continues, parts, outlasts, .. } = self.clone();
+            let it = Replacement { old: *old, by, upto: *upto, continues, parts, outlasts };
             Fact::Group(id, GroupFact::Replaces(Box::new(it)))
         })
     }
@@ -132,19 +135,22 @@ impl Planner<'_> {
             let upto: &mut EntryId = replaces.entry(it.history()).or_default();
             *upto = it.last.max(*upto);
         }
+        // Their nodes were named as lost. If they return, they stop and keep their entries.
+        replaces.extend(self.survey.unseen_histories(id).map(|it| (Some(it), EntryId::ZERO)));
         // The catalog has to tell of a restore even if that found nothing to replace.
         if replaces.is_empty() {
             replaces.insert(Some(HistoryId::new(0)), EntryId::ZERO);
         }
         let member =
             |(node, it): (&NodeId, &Place)| (*node, (it.address.clone(), Promotion::Automatic));
-        let (splits, own) = (catalog.splits(id), catalog.was_orphaned(id).then_some(id));
+        let splits = catalog.splits(id);
         let beginning = Beginning {
             members: self.places.iter().map(member).collect(),
             above: highest(&group),
             replaces,
             continues: false,
-            parts: splits.iter().map(|it| it.new).chain(own).map(|it| (it, false)).collect(),
+            parts: splits.iter().map(|it| (it.new, false)).collect(),
+            outlasts: catalog.takers_of_keys(id),
             keeps_copy: self.keeps_copies,
         };
         let tells = |it: &&SplitFact| !catalog.of(id).contains(&GroupFact::Repeatable(it.new));
@@ -152,7 +158,17 @@ impl Planner<'_> {
             .into_iter()
             .filter(tells)
             .map(|it| (it.clone(), self.survey.has_keys_of(it.new)));
-        BeforeRestore::Begins(beginning, splits.collect())
+        BeforeRestore::Begins(beginning, splits.chain(self.rest_of_source(id)).collect())
+    }
+
+    /// The split that made a group, as seen from that group: a backup that agrees to it has the
+    /// keys that the old group kept.
+    fn rest_of_source(&self, id: GroupId) -> Option<(SplitFact, bool)> {
+        let catalog = &self.survey.catalog;
+        let old = catalog.source_of(id).filter(|_| catalog.of(id).contains(&GroupFact::Bounded))?;
+        let split = catalog.splits(old).into_iter().find(|it| it.new == id)?;
+        let is_there = self.survey.groups.get(&old).is_some_and(Group::has_data);
+        is_there.then(|| (SplitFact { new: old, ..split.clone() }, true))
     }
 
     /// The task of a restore that has begun this history.
@@ -182,7 +198,11 @@ impl Planner<'_> {
             return Err(Task::Waits(format!("the split to group {new} has not ended")));
         }
         // A quorum that does not hear of the end would go on.
-        if !group.membership.is_empty() && group.membership.has_quorum(is_silent) {
+        let unseen: Vec<_> = self.survey.unseen_histories(id).map(Some).collect();
+        let mut nodes = self.survey.catalog.nodes();
+        if !group.membership.is_empty() && group.membership.has_quorum(&is_silent)
+            || !unseen.is_empty() && nodes.any(|it| is_silent(it.0))
+        {
             return Err(Task::Waits("most of its members do not answer".to_owned()));
         }
         if group.replicas.values().any(|it| it.is_starting) {
@@ -198,7 +218,8 @@ impl Planner<'_> {
             upto: EntryId::new(Term::new(u64::MAX), ALL),
             keeps_copy: self.keeps_copies,
         };
-        Ok(known.map(|(_, it)| Fact::Group(id, ended(it.history()))).collect())
+        let histories = known.map(|(_, it)| it.history()).chain(unseen);
+        Ok(histories.map(|it| Fact::Group(id, ended(it))).collect())
     }
 
     /// Discards the replicas of a group whose end is recorded.

@@ -56,9 +56,14 @@ impl Cut {
                 "the place of a split has {bytes} bytes: use {AT_BYTES_MAX} at most"
             ));
         }
-        let group = survey.groups.get(old).filter(|it| !it.replicas.is_empty());
-        let group = group
-            .ok_or_else(|| format!("no node has the group {old}: name one of `GroupHost::list`"))?;
+        let Some(group) = survey.groups.get(old).filter(|it| !it.replicas.is_empty()) else {
+            // A deletion may have met the split. Then only `recover` helps a part without a leader.
+            return match survey.groups.get(new).filter(|it| self.has_begun(&it.membership)) {
+                Some(part) if part.leader.is_some() => Ok(SplitPlan::Done),
+                Some(_) => Ok(SplitPlan::Waits(Task::Conflict)),
+                None => Err(format!("no node has the group {old}: name one of `GroupHost::list`")),
+            };
+        };
         let source = survey.source_of(*new).map(|(id, _)| id);
         let is_other = |source: Option<GroupId>| source.is_some_and(|id| id != *old);
         let waits = |text| Ok(SplitPlan::Waits(Task::Waits(text)));

@@ -166,6 +166,35 @@ impl Survey {
         self.catalog.family(id).iter().any(|id| self.groups.get(id).is_some_and(Group::has_data))
     }
 
+    /// The histories of a group that may run, and that only the catalog shows.
+    pub fn unseen_histories(&self, id: GroupId) -> impl Iterator<Item = HistoryId> {
+        let replicas = self.groups.get(&id).into_iter().flat_map(Group::all);
+        let is_seen = move |history| replicas.clone().any(|(_, it)| it.history() == Some(history));
+        self.catalog.later_histories(id).filter(move |it| !is_seen(*it))
+    }
+
+    /// Whether the catalog tells of a group that may run on nodes which no replica at hand names.
+    pub fn may_run_elsewhere(&self, id: GroupId) -> bool {
+        let is_known = !self.catalog.of(id).is_empty() && !self.catalog.has_ended(id);
+        is_known && self.groups.get(&id).is_none_or(|it| it.membership.is_empty())
+            || self.unseen_histories(id).next().is_some()
+    }
+
+    /// Whether some keys of a group, or of one that was split from it, are in no group any more
+    /// although no caller has deleted them.
+    pub(super) fn misses_keys_of(&self, id: GroupId) -> bool {
+        let with_data = |id| self.groups.get(&id).filter(|it| it.has_data());
+        let is_kept = |id: GroupId| {
+            let mut steps = self.catalog.line_of(id).zip(self.catalog.line_of(id).skip(1));
+            let has_regained = |(new, old)| {
+                let parts = |it: &Group| self.catalog.regained_parts(old, it.history());
+                with_data(old).is_some_and(|it| parts(it).contains(&new))
+            };
+            with_data(id).is_some() || self.catalog.has_ended(id) || steps.any(has_regained)
+        };
+        !self.catalog.family(id).into_iter().all(is_kept)
+    }
+
     /// Whether two histories of a group work, or two groups may serve the same of its keys.
     pub(super) fn is_in_conflict(&self, id: GroupId) -> bool {
         let regained = |history| self.catalog.regained_parts(id, history);

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raft_core::{GroupId, HistoryId, Incarnation, NodeId};
 use raft_storage::operations::{
-    BeforeRestore, Cut, Group, Place, Places, Plan, Planner, Replica, SplitPlan, Step, Survey,
-    Task, resume,
+    BeforeRestore, Cut, Fact, Group, GroupFact, Place, Places, Plan, Planner, Replica, SplitPlan,
+    Step, Survey, Task, resume,
 };
 
 use super::{KEYS, SITE, Shard, World};
@@ -180,6 +180,14 @@ impl World {
                 Err(task) => (id, Some(task)),
                 Ok(facts) => {
                     let disk = self.nodes[&caller.node].disk;
+                    self.condemned.extend(facts.iter().filter_map(|it| {
+                        let Fact::Group(_, GroupFact::Ended { history, .. }) = it else {
+                            return None;
+                        };
+                        // The caller knows a history from a replica, or from its catalog.
+                        let is_begun = |it| survey.catalog.of(id).contains(&GroupFact::Begun(it));
+                        history.filter(|it| is_begun(*it))
+                    }));
                     self.condemned.extend(histories(id));
                     self.ended.extend(histories(id).map(|it| (it, disk)));
                     self.record(caller.node, facts)?;

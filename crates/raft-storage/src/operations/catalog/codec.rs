@@ -10,6 +10,8 @@ use raft_core::{GroupId, HistoryId, NodeId};
 use super::{Fact, GroupFact, Replacement, SplitFact};
 use crate::fields::{put_bytes, put_history, put_id, take_history, take_id};
 
+const PROGRAM: u8 = 11;
+
 impl Fact {
     pub fn encode_all(facts: impl IntoIterator<Item = impl Borrow<Self>>) -> Bytes {
         let (mut out, mut one) = (BytesMut::new(), BytesMut::new());
@@ -38,6 +40,10 @@ impl Fact {
                 put_varint(out, *generation);
                 out.put_slice(address.as_deref().unwrap_or_default());
             }
+            Self::Program { node, is_current } => {
+                put_varint(out, node.get());
+                out.put_slice(&[PROGRAM, (*is_current).into()]);
+            }
             Self::Group(group, fact) => {
                 put_varint(out, group.get());
                 fact.put(out);
@@ -47,12 +53,15 @@ impl Fact {
 
     fn take(mut reader: Reader) -> Result<Option<Self>, CodecError> {
         let (subject, kind) = (reader.varint("subject")?, reader.byte("kind")?);
-        if kind > 1 {
+        if kind > 1 && kind != PROGRAM {
             return Ok(
                 GroupFact::take(kind, reader)?.map(|it| Self::Group(GroupId::new(subject), it))
             );
         }
         let node = NodeId::new(subject).ok_or(CodecError::Invalid("node", subject))?;
+        if kind == PROGRAM {
+            return Ok(Some(Self::Program { node, is_current: reader.byte("program")? != 0 }));
+        }
         let generation = reader.varint("generation")?;
         Ok(Some(Self::Node { node, generation, address: (kind == 1).then(|| reader.into_rest()) }))
     }
@@ -71,6 +80,8 @@ impl GroupFact {
                 out.put_u128_le(it.by.get());
                 put_id(out, it.upto);
                 out.put_u8(it.continues.into());
+                put_varint(out, it.outlasts.len() as u64);
+                it.outlasts.iter().for_each(|it| out.put_u128_le(it.get()));
                 for (new, has_part) in &it.parts {
                     put_varint(out, new.get());
                     out.put_u8((*has_part).into());
@@ -102,7 +113,12 @@ impl GroupFact {
                 out.put_u8(8);
                 out.put_u32_le(*version);
             }
-            Self::NamesSessions => out.put_u8(9),
+            Self::Bounded => out.put_u8(9),
+            Self::Backup { version, fingerprint } => {
+                out.put_u8(10);
+                out.put_u32_le(*version);
+                out.put_u64_le(*fingerprint);
+            }
         }
     }
 
@@ -117,6 +133,9 @@ impl GroupFact {
                 by: history(it)?,
                 upto: take_id(it)?,
                 continues: it.byte("continues")? != 0,
+                outlasts: (0..it.count("histories", 16)?)
+                    .map(|_| history(it))
+                    .collect::<Result<_, _>>()?,
                 parts: std::iter::from_fn(|| {
                     (it.remaining() > 0).then(|| Ok((group(it)?, it.byte("part")? != 0)))
                 })
@@ -137,7 +156,8 @@ impl GroupFact {
                 keeps_copy: it.byte("copy")? != 0,
             },
             8 => Self::Version(it.u32("version")?),
-            9 => Self::NamesSessions,
+            9 => Self::Bounded,
+            10 => Self::Backup { version: it.u32("version")?, fingerprint: it.u64("fingerprint")? },
             _ => return Ok(None),
         }))
     }

@@ -132,6 +132,27 @@ fn a_survivor_that_missed_a_split_of_a_lost_group_drops_no_later_part() {
 }
 
 #[test]
+fn a_survivor_drops_no_part_of_which_a_lost_group_had_some_keys() {
+    let (me, groups) = (nodes()[0], [1, 2, 3].map(GroupId::new));
+    let (disk, survivor) = answers(me).swap_remove(3).unwrap();
+    let (survivor, mut catalog) = (Replica { has_catalog: true, ..survivor }, Catalog::default());
+    catalog.learn([(0, OLD), (1, NEW)].map(|(old, history)| {
+        let (history, id, at) = (Some(history), entry(3, 6), Bytes::new());
+        let split = SplitFact { history, id, new: groups[old + 1], new_history: NEW, at };
+        Fact::Group(groups[old], GroupFact::Split(Box::new(split)))
+    }));
+    let is_conflict = |alive: &[usize]| {
+        let replicas = alive.iter().map(|it| (groups[*it], [(me, survivor.clone())].into()));
+        let survey = Survey::new([(me, disk)].into(), replicas.collect(), catalog.clone());
+        Planner::new(&survey, &Places::new()).recover()[&groups[0]] == Task::Conflict
+    };
+    assert_eq!(
+        [&[0][..], &[0, 1], &[0, 2], &[0, 1, 2]].map(is_conflict),
+        [false, true, true, false]
+    );
+}
+
+#[test]
 fn a_survivor_inside_of_a_split_does_not_begin_a_group_that_was_deleted_since() {
     let (me, [old, new]) = (nodes()[0], [1, 2].map(GroupId::new));
     let (disk, leader) = answers(me).swap_remove(5).unwrap();
