@@ -4,6 +4,8 @@
 #![expect(clippy::disallowed_types, reason = "programs have hash maps")]
 
 use std::collections::HashMap;
+use std::path::Path;
+use std::time::Duration;
 
 use raft_runtime::Consistency::Linearizable;
 use raft_runtime::{
@@ -50,6 +52,7 @@ impl State for Reordered {
 fn config(id: u64, count: u64) -> RaftConfig {
     let mut config = RaftConfig::new(id, (1..=count).filter(|it| *it != id).collect());
     config.snapshots.entries = 20;
+    config.snapshots.keep_entries = 0;
     config
 }
 
@@ -114,6 +117,111 @@ async fn backups_with_the_same_bytes_in_another_order_form_no_group() {
         Ok(()) = nodes[0].read(Linearizable, |_| ()) => panic!("the group works"),
     }
     end(&nodes).await;
+}
+
+fn on_disk(network: &Loopback, config: RaftConfig, directory: &Path) -> Builder {
+    let storage = FileStorage::open(directory.join(config.node_id().to_string())).unwrap();
+    builder(network, config).storage(storage)
+}
+
+/// Returns when a node reports a difference, and panics if it answers a read before that.
+async fn await_refusal(node: &Raft) {
+    while !differs(node) {
+        let read = node.with_timeout(Duration::from_millis(50)).barrier(Linearizable).await;
+        assert!(read.is_err(), "the node serves");
+    }
+}
+
+#[tokio::test]
+async fn another_backup_is_refused_after_the_others_have_taken_snapshots_and_restarted() {
+    let directory = tempfile::tempdir().unwrap();
+    for (id, counts) in [(1, [70, 30]), (2, [70, 30]), (3, [30, 70])] {
+        let path = directory.path().join(config(id, 3).node_id().to_string());
+        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
+        bootstrap(&mut FileStorage::open(path).unwrap(), &config(id, 3), &backup).unwrap();
+    }
+    for running in [2, 3] {
+        let network = Loopback::network();
+        let start = |id| on_disk(&network, config(id, 3), directory.path());
+        let nodes: Vec<_> =
+            (1..=running).map(|id| start(id).replicate(Counters::default()).unwrap()).collect();
+        nodes[0].propose(Command::Add(1)).await.unwrap();
+        for node in &nodes[..2] {
+            node.read(Linearizable, |_| ()).await.unwrap();
+            node.raft().snapshot().await.unwrap();
+        }
+        if let Some(third) = nodes.get(2) {
+            await_refusal(third.raft()).await;
+        }
+        end(&nodes).await;
+    }
+}
+
+/// A later release with the commands of [`Counters`], and another state.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Signed(HashMap<u8, i64>);
+
+impl State for Signed {
+    type Command = Command;
+    type Answer = ();
+
+    fn apply(&mut self, _: Command) {}
+}
+
+#[tokio::test]
+async fn a_member_without_a_snapshot_takes_none_whose_state_it_would_misread() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let start = |id| on_disk(&network, config(id, 3), directory.path());
+    let nodes = [1, 2, 3].map(|id| start(id).replicate(Counters::default()).unwrap());
+    nodes[2].propose(Command::Add(1)).await.unwrap();
+    nodes[2].propose(Command::Add(1)).await.unwrap();
+    end(&nodes).await;
+    let nodes = [1, 2].map(|id| start(id).replicate(Counters::default()).unwrap());
+    for node in nodes.iter().cycle().take(100) {
+        node.propose(Command::Add(1)).await.unwrap();
+    }
+    for node in &nodes {
+        node.raft().snapshot().await.unwrap();
+    }
+    let third = start(3).replicate(Signed::default()).unwrap();
+    await_refusal(third.raft()).await;
+    third.raft().shutdown().await;
+    end(&nodes).await;
+}
+
+#[tokio::test]
+async fn an_initial_member_with_other_types_stays_refused_although_it_has_an_entry() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let start = |id| on_disk(&network, config(id, 3), directory.path());
+    let nodes = [1, 2].map(|id| start(id).replicate(Counters::default()).unwrap());
+    nodes.iter().for_each(|it| it.raft().avoid_leading(true));
+    // The third node wins the first election, and its entry is refused.
+    let mut hasty = config(3, 3);
+    hasty.heartbeat_interval /= 10;
+    hasty.election_timeout_min /= 10;
+    hasty.election_timeout_max /= 10;
+    for config in [hasty, config(3, 3)] {
+        let third = on_disk(&network, config, directory.path()).replicate(Reordered::default());
+        let third = third.unwrap();
+        await_refusal(third.raft()).await;
+        third.raft().shutdown().await;
+    }
+    end(&nodes).await;
+}
+
+#[tokio::test]
+async fn a_session_has_a_random_id_while_a_member_is_down_or_has_never_run() {
+    for running in [3, 2] {
+        let network = Loopback::network();
+        let start = |id| builder(&network, config(id, 3)).replicate(Counters::default()).unwrap();
+        let nodes: Vec<_> = (1..=running).map(start).collect();
+        for node in &nodes {
+            node.propose(Command::Add(1)).await.unwrap();
+        }
+        end(&nodes[2..]).await;
+        assert!(nodes[0].raft().open_session().await.unwrap().client().get() >= 1 << 52);
+        end(&nodes).await;
+    }
 }
 
 #[tokio::test]

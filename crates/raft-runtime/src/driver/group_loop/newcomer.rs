@@ -1,12 +1,13 @@
 //! A replica that has committed nothing yet takes entries only from a leader with its types and
-//! its backup. Later, its disk knows the types, and fingerprints are compared.
+//! its backup. Later, its disk knows the types of its commands, and fingerprints are compared. The
+//! disk may know no state, so a leader is also asked before its snapshot is taken.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raft_core::{Body, FatalError, History, Index, Message, NodeId, RaftNode, Time, Trouble};
 use raft_storage::FIRST;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::GroupLoop;
 use crate::driver::description::{Description, Undescribed};
@@ -18,19 +19,18 @@ use crate::shared::input::{Input, Likeness};
 /// The messages of a peer that are held while it is asked. It sends further ones again.
 const HELD_MAX: usize = 8;
 
-/// A peer that sends messages and takes no request is trusted after this many attempts, because a
-/// transport need not have requests.
-const ATTEMPTS_MAX: usize = 3;
-
 pub(crate) struct Newcomer {
     /// The index with which the log begins.
     origin: Index,
+    /// The commit index when the last peer has answered.
+    met_at: Index,
     peers: BTreeMap<NodeId, Peer>,
 }
 
 enum Peer {
-    Asked(Vec<Message>),
-    Same,
+    /// Each of the two says whether the types of the state are compared too.
+    Asked(bool, Vec<Message>),
+    Same(bool),
     Differs(String),
 }
 
@@ -39,14 +39,13 @@ impl Newcomer {
         let log = node.state().log();
         let first = log.snapshot().and_then(|it| it.membership.history()).map(History::since);
         let origin = first.filter(|it| *it == log.base()).unwrap_or_default().index;
-        let is_new = has_types && log.last().index <= origin
-            || has_backup && node.state().commit_index() <= origin;
-        is_new.then(|| Box::new(Self { origin, peers: BTreeMap::new() }))
+        (has_types || has_backup && node.state().commit_index() <= origin)
+            .then(|| Box::new(Self { origin, met_at: origin, peers: BTreeMap::new() }))
     }
 
     /// Lets a peer that has connected again be asked anew, because it may have been corrected.
     pub(super) fn forget(&mut self, node: NodeId) {
-        self.peers.retain(|peer, it| *peer != node || matches!(it, Peer::Asked(_)));
+        self.peers.retain(|peer, it| *peer != node || matches!(it, Peer::Asked(..)));
     }
 
     pub(super) fn troubles(&self) -> impl Iterator<Item = Trouble> {
@@ -62,23 +61,34 @@ impl GroupLoop {
     /// that a majority of equal members elects one of its own.
     pub(super) fn screen(&mut self, message: Message) -> Option<Message> {
         let (from, committed) = (message.from.node, self.node.state().commit_index());
-        self.watch.newcomer.take_if(|it| committed > it.origin);
         let Some(newcomer) = &mut self.watch.newcomer else { return Some(message) };
-        let leads = matches!(message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
+        let has_state = matches!(message.body, Body::InstallSnapshot(_));
+        if committed > newcomer.origin && !has_state {
+            // Entries are committed again, so what is known of peers is not needed any more.
+            if committed > newcomer.met_at && !newcomer.peers.is_empty() {
+                let peers = std::mem::take(&mut newcomer.peers).into_iter();
+                newcomer.peers = peers.filter(|it| matches!(it.1, Peer::Asked(..))).collect();
+            }
+            return Some(message);
+        }
+        let leads = has_state || matches!(message.body, Body::AppendEntries(_));
         match newcomer.peers.get_mut(&from) {
             Some(Peer::Differs(_)) => {}
-            Some(Peer::Asked(held)) if leads => {
-                held.extend((held.len() < HELD_MAX).then_some(message));
+            // The leader sends a snapshot again that comes while it is asked about its entries.
+            Some(Peer::Asked(with_state, held)) if leads => {
+                let fits = held.len() < HELD_MAX && (*with_state || !has_state);
+                held.extend(fits.then_some(message));
             }
-            None if leads => {
+            Some(Peer::Same(with_state)) if *with_state || !has_state => return Some(message),
+            Some(Peer::Same(_)) | None if leads => {
                 let own = Arc::clone(&self.running);
-                newcomer.peers.insert(from, Peer::Asked(vec![message]));
+                newcomer.peers.insert(from, Peer::Asked(has_state, vec![message]));
                 tokio::spawn(async move {
-                    let likeness = own.meet(from).await;
+                    let likeness = own.meet(from, has_state).await;
                     own.inputs.push(Input::Met(from, likeness));
                 });
             }
-            Some(Peer::Asked(_) | Peer::Same) | None => return Some(message),
+            Some(Peer::Asked(..) | Peer::Same(_)) | None => return Some(message),
         }
         None
     }
@@ -90,11 +100,14 @@ impl GroupLoop {
         likeness: Likeness,
     ) -> Result<(), Halted> {
         let Some(newcomer) = &mut self.watch.newcomer else { return Ok(()) };
-        let Some(Peer::Asked(held)) = newcomer.peers.remove(&peer) else { return Ok(()) };
+        let Some(Peer::Asked(with_state, held)) = newcomer.peers.remove(&peer) else {
+            return Ok(());
+        };
+        newcomer.met_at = self.node.state().commit_index();
         match likeness {
             Likeness::Unknown => {}
             Likeness::Same => {
-                newcomer.peers.insert(peer, Peer::Same);
+                newcomer.peers.insert(peer, Peer::Same(with_state));
                 for message in held {
                     self.node.handle_message(now, message);
                 }
@@ -117,7 +130,7 @@ impl Running {
         first_fingerprint(&self.shared.health.fingerprints.lock())
     }
 
-    async fn meet(&self, node: NodeId) -> Likeness {
+    async fn meet(&self, node: NodeId, with_state: bool) -> Likeness {
         let (heard_at, peer) = (Instant::now(), self.knowledge.peer(node));
         let mut peer = peer.lock().await;
         // One answer counts for all groups that the peer had started when it was asked.
@@ -125,20 +138,16 @@ impl Running {
         if self.first_fingerprint().is_none() && self.types.is_none_or(is_known) {
             return Likeness::Same;
         }
-        let (asked_at, mut answer) = (Instant::now(), self.describe(node, true).await);
-        for _ in 1..ATTEMPTS_MAX {
-            if answer == Err(Undescribed::NotSent) {
-                sleep(self.timeouts.retry_interval).await;
-                answer = self.describe(node, true).await;
-            }
-        }
-        let theirs = match answer {
+        let asked_at = Instant::now();
+        let theirs = match self.describe_new(node, true).await {
             Ok(theirs) => theirs,
             Err(Undescribed::NotSent | Undescribed::Old) => Description::default(),
             Err(Undescribed::Silent | Undescribed::Absent) => return Likeness::Unknown,
         };
         if let Some(types) = self.types {
-            if let Some(difference) = (types.difference)(&theirs.types, theirs.has_snapshot) {
+            if let Some(difference) =
+                (types.difference)(&theirs.types, with_state || theirs.has_snapshot)
+            {
                 return Likeness::Differs(format!(
                     "{difference}; run a program that can read the data of the group"
                 ));
