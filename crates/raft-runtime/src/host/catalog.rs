@@ -106,7 +106,7 @@ impl GroupHost {
                 }
                 Ok(())
             })),
-            Standing::Replaced { .. } | Standing::Orphan { .. } => {}
+            Standing::Replaced { .. } | Standing::Orphan { .. } | Standing::Revived => {}
         }
     }
 

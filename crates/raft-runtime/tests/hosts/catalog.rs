@@ -276,8 +276,12 @@ async fn a_backup_from_before_a_split_is_refused_for_the_new_group() {
     cluster.write(1, 1, "head|tail").await;
     in_time(cluster[1].split(ID, new, "|")).await.unwrap();
     let restore = |word| cluster[1].restore_group(new, nodes(&[1]), backup(word));
+    // The old group may come back from its copy.
+    in_time(cluster[1].delete_group(ID)).await.unwrap();
     let refused = in_time(restore("head|tail")).await;
-    assert!(matches!(&refused, Err(OperationError::Invalid(it)) if it.contains("group 1 serves")));
+    assert!(
+        matches!(&refused, Err(OperationError::Invalid(it)) if it.contains("before the split"))
+    );
     in_time(restore("tale")).await.unwrap();
     cluster.end().await;
 }
@@ -310,6 +314,39 @@ async fn a_split_that_has_happened_is_done_although_the_old_group_was_deleted_si
     in_time(cluster[1].split(ID, new, "b")).await.unwrap();
     in_time(cluster[1].delete_group(ID)).await.unwrap();
     in_time(cluster[1].split(ID, new, "b")).await.unwrap();
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_history_that_a_restore_has_not_seen_stops_when_it_returns() {
+    let mut cluster = Cluster::new(2, 0).await;
+    in_time(cluster[2].create_groups([ID], nodes(&[1]))).await.unwrap();
+    cluster.write(1, 1, "first").await;
+    cluster.stop(1).await;
+    let restore = cluster[2].restore_group(ID, nodes(&[2]), backup("saved"));
+    in_time(restore.without([node(1)])).await.unwrap();
+    in_time(cluster[2].delete_group(ID)).await.unwrap();
+    cluster.start(1).await;
+    assert_eq!(in_time(cluster[2].recover()).await, Err(OperationError::Conflict(vec![ID])));
+    until(async || (cluster[1].counts().stopped == 1).then_some(())).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_was_recovered_without_news_of_its_deletion_stops_when_it_gets_them() {
+    let mut cluster = Cluster::new(3, 1).await;
+    cluster.read(3, 1).await;
+    cluster.stop(3).await;
+    in_time(cluster[1].delete_group(ID)).await.unwrap();
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    cluster.start(3).await;
+    in_time(cluster[3].recover().without([node(1), node(2)])).await.unwrap();
+    cluster.start(1).await;
+    cluster.start(2).await;
+    assert_eq!(in_time(cluster[3].recover()).await, Err(OperationError::Conflict(vec![ID])));
+    in_time(cluster[3].delete_group(ID)).await.unwrap();
+    assert!(cluster[3].list().is_empty());
     cluster.end().await;
 }
 

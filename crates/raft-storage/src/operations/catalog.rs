@@ -11,7 +11,11 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
 use raft_core::{EntryId, GroupId, History, HistoryId, Membership, NodeId};
 
-use crate::Split;
+use super::ALL;
+use crate::{FIRST, Split};
+
+/// Stands for the first history of a group, in a restore that has found no replica of it.
+pub(super) const FIRST_HISTORY: HistoryId = HistoryId::new(0);
 
 /// Something that has happened in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,6 +112,8 @@ pub enum Standing {
     Orphan {
         old: GroupId,
     },
+    /// It continues a history that a caller had deleted without knowing of the recovery.
+    Revived,
     Ended {
         keeps_copy: bool,
     },
@@ -129,6 +135,7 @@ impl Standing {
                 "it was split from group {old}, which was restored or recovered since and may \
                  serve the same keys: {keep}"
             ),
+            Self::Revived => format!("it was recovered, and deleted on other nodes: {keep}"),
             Self::Ended { .. } => "its group has ended".to_owned(),
         })
     }
@@ -388,7 +395,31 @@ impl Catalog {
         if membership.is_empty() {
             return Standing::Current;
         }
-        self.standing(group, membership.history().map(History::id), last)
+        let history = membership.history().map(History::id);
+        let standing = self.standing(group, history, last);
+        let mut all = self.replacements(group, true).chain(self.replacements(group, false));
+        let is_first = membership.history().is_none_or(|it| it.since().index <= FIRST.index)
+            && !all.any(|it| Some(it.by) == history);
+        match self.replacements(group, true).find(|it| it.old == Some(FIRST_HISTORY)) {
+            Some(it) if is_first && standing == Standing::Current => {
+                Standing::Replaced { by: it.by, has_more: true }
+            }
+            Some(_) | None => standing,
+        }
+    }
+
+    /// Whether a history continues one that `delete_group` has ended, which sets no last entry.
+    fn is_revived(&self, group: GroupId, history: Option<HistoryId>) -> bool {
+        let before = |history: &Option<HistoryId>| {
+            let mut all = self.replacements(group, true);
+            all.find(|it| it.continues && Some(it.by) == *history).map(|it| it.old)
+        };
+        let is_deleted = |old| {
+            self.of(group).iter().any(|it| {
+                matches!(it, GroupFact::Ended { history, upto, .. } if *history == old && upto.index == ALL)
+            })
+        };
+        std::iter::successors(before(&history), before).take(self.of(group).len()).any(is_deleted)
     }
 
     pub(super) fn standing(
@@ -409,6 +440,9 @@ impl Catalog {
         let successors = self.replacements(group, true).filter(|it| it.old == history);
         if let Some(it) = successors.max_by_key(|it| it.upto) {
             return Standing::Replaced { by: it.by, has_more: last > it.upto };
+        }
+        if self.is_revived(group, history) {
+            return Standing::Revived;
         }
         let (mut new, mut history, mut outlasted) = (group, history, Vec::<HistoryId>::new());
         for old in self.line_of(group).skip(1) {

@@ -63,7 +63,7 @@ impl Planner<'_> {
         };
         let has_quorum = group.membership.is_empty() || group.membership.has_quorum(has_data);
         // The call that has ended the group may not have seen this history.
-        let has_ended = !has_quorum && self.survey.catalog.has_ended(id);
+        let has_ended = !group.membership.is_empty() && self.survey.catalog.has_ended(id);
         if has_ended || self.is_disputed(id, group, has_quorum) {
             Some(Task::Conflict)
         } else if has_quorum {
@@ -214,7 +214,10 @@ impl Planner<'_> {
 
 /// Whether only a person can tell that a retired replica is not needed.
 pub(super) const fn is_in_doubt(standing: Standing) -> bool {
-    matches!(standing, Standing::Replaced { has_more: true, .. } | Standing::Orphan { .. })
+    matches!(
+        standing,
+        Standing::Replaced { has_more: true, .. } | Standing::Orphan { .. } | Standing::Revived
+    )
 }
 
 fn is_starting(group: &Group, node: NodeId) -> bool {

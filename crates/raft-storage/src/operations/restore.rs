@@ -7,11 +7,11 @@ use raft_core::{
     EntryId, GroupId, History, HistoryId, Member, Membership, NodeId, Peer, Promotion, Term,
 };
 
+use super::catalog::FIRST_HISTORY;
 use super::plan::unsettled;
 use super::recovery::{highest, resume, stop_all};
 use super::{
-    ALL, Catalog, Fact, Group, GroupFact, Place, Planner, Replacement, SplitFact, Standing,
-    Survive, Task,
+    ALL, Catalog, Fact, GroupFact, Place, Planner, Replacement, SplitFact, Standing, Survive, Task,
 };
 
 const TERM_GAP_MAX: u64 = 10_000;
@@ -137,20 +137,25 @@ impl Planner<'_> {
         }
         // Their nodes were named as lost. If they return, they stop and keep their entries.
         replaces.extend(self.survey.unseen_histories(id).map(|it| (Some(it), EntryId::ZERO)));
-        // The catalog has to tell of a restore even if that found nothing to replace.
+        // The first history may be on nodes that were named as lost, and only they know its id.
         if replaces.is_empty() {
-            replaces.insert(Some(HistoryId::new(0)), EntryId::ZERO);
+            replaces.insert(Some(FIRST_HISTORY), EntryId::ZERO);
         }
         let member =
             |(node, it): (&NodeId, &Place)| (*node, (it.address.clone(), Promotion::Automatic));
         let splits = catalog.splits(id);
+        // A history that no node shows may still have the keys.
+        let sources = || catalog.line_of(id).skip(1);
+        let mut outlasts = catalog.takers_of_keys(id);
+        outlasts
+            .retain(|it| !sources().any(|old| self.survey.unseen_histories(old).any(|h| h == *it)));
         let beginning = Beginning {
             members: self.places.iter().map(member).collect(),
             above: highest(&group),
             replaces,
             continues: false,
             parts: splits.iter().map(|it| (it.new, false)).collect(),
-            outlasts: catalog.takers_of_keys(id),
+            outlasts,
             keeps_copy: self.keeps_copies,
         };
         let tells = |it: &&SplitFact| !catalog.of(id).contains(&GroupFact::Repeatable(it.new));
@@ -158,17 +163,14 @@ impl Planner<'_> {
             .into_iter()
             .filter(tells)
             .map(|it| (it.clone(), self.survey.has_keys_of(it.new)));
-        BeforeRestore::Begins(beginning, splits.chain(self.rest_of_source(id)).collect())
+        BeforeRestore::Begins(beginning, splits.chain(self.origin(id)).collect())
     }
 
-    /// The split that made a group, as seen from that group: a backup that agrees to it has the
-    /// keys that the old group kept.
-    fn rest_of_source(&self, id: GroupId) -> Option<(SplitFact, bool)> {
+    /// The split that made a group, if a backup that agrees to it has keys of other groups.
+    fn origin(&self, id: GroupId) -> Option<(SplitFact, bool)> {
         let catalog = &self.survey.catalog;
         let old = catalog.source_of(id).filter(|_| catalog.of(id).contains(&GroupFact::Bounded))?;
-        let split = catalog.splits(old).into_iter().find(|it| it.new == id)?;
-        let is_there = self.survey.groups.get(&old).is_some_and(Group::has_data);
-        is_there.then(|| (SplitFact { new: old, ..split.clone() }, true))
+        catalog.splits(old).into_iter().find(|it| it.new == id).map(|it| (it.clone(), true))
     }
 
     /// The task of a restore that has begun this history.

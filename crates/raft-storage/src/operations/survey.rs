@@ -151,6 +151,7 @@ impl Survey {
                     Standing::Current => drop(replicas.insert(node, replica)),
                     standing @ (Standing::Replaced { .. }
                     | Standing::Orphan { .. }
+                    | Standing::Revived
                     | Standing::Ended { .. }) => {
                         retired.insert(node, (replica, standing));
                     }
