@@ -225,6 +225,24 @@ async fn a_session_has_a_random_id_while_a_member_is_down_or_has_never_run() {
 }
 
 #[tokio::test]
+async fn a_session_that_a_node_opens_while_it_joins_has_a_random_id() {
+    let network = Loopback::network();
+    let start = |mut config: RaftConfig| {
+        config.limits.message_bytes_max = 256;
+        config.limits.inflight_bytes_max = 256;
+        config.snapshots.entries = 0;
+        builder(&network, config).replicate(Counters::default()).unwrap()
+    };
+    let nodes = [start(config(1, 1)), start(RaftConfig::join(2))];
+    let command = TypedStateMachine::<Counters>::command(&Command::Add(1));
+    nodes[0].raft().propose_all(vec![command; 300]).await;
+    let added = nodes[0].raft().add_member(nodes[1].raft().id(), "n2");
+    let (added, session) = tokio::join!(added, nodes[1].raft().open_session());
+    assert!(added.is_ok() && session.unwrap().client().get() >= 1 << 52);
+    end(&nodes).await;
+}
+
+#[tokio::test]
 async fn a_tag_of_another_group_or_with_a_zero_is_refused() {
     let start = || builder(&Loopback::network(), config(1, 1)).replicate(Counters::default());
     let nodes = [start().unwrap(), start().unwrap()];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raft_core::{Index, NodeId};
+use raft_core::{Index, NodeId, Status};
 use raft_storage::operations::{Fact, GroupFact};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -104,6 +104,13 @@ impl Raft {
         }
         // The first entry gives a group its history, which proves that no member is of version 0.1.
         drop(timeout_at(deadline, self.wait_applied(Index::new(1))).await);
+        // A node that joins knows earlier members at first.
+        let (mut status, mut ended) = (self.status(), self.node.ended.clone());
+        let has_joined = |it: &Status| it.membership.members().contains_key(&self.id());
+        tokio::select! {
+            _ = timeout_at(deadline, status.wait_for(has_joined)) => {}
+            _ = ended.wait_for(Option::is_some) => {}
+        }
         let membership = self.membership().await;
         let mut silent = Vec::new();
         for (node, member) in membership.members().iter().filter(|it| *it.0 != self.id()) {

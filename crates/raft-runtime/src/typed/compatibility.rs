@@ -28,7 +28,7 @@ pub(crate) const fn types_of<S: State>(
         if !has_snapshot {
             theirs.remove("state");
         }
-        theirs.difference(&Shape::of::<S>().0)
+        theirs.difference_of_peers(&Shape::of::<S>().0)
     };
     Types {
         id: TypeId::of::<S>,

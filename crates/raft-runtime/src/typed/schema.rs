@@ -93,6 +93,15 @@ impl Shape {
         })
     }
 
+    /// Like [`difference`](Self::difference), but a peer may have wider numbers during an upgrade.
+    /// A value that does not fit then stops this node, and is not misread.
+    pub(crate) fn difference_of_peers(mut self, program: &Self) -> Option<String> {
+        self.0.retain(|place, theirs| {
+            program.0.get(place).is_some_and(|own| own.kind.difference(&theirs.kind).is_some())
+        });
+        self.difference(program)
+    }
+
     /// Adds parts that only `program` has; returns whether anything changed.
     pub(crate) fn learn(&mut self, program: &Self) -> bool {
         let before = self.clone();
@@ -280,6 +289,16 @@ mod tests {
             message.contains("it is u128 in the stored data and u64 in this program"),
             "{message}"
         );
+    }
+
+    #[test]
+    fn a_peer_may_have_a_wider_number_but_no_value_in_the_place_of_a_unit() {
+        let [mut narrow, mut wide, mut unit] = <[Shape; 3]>::default();
+        narrow.add::<Vec<u32>>("state");
+        wide.add::<Vec<u64>>("state");
+        unit.add::<Vec<()>>("state");
+        assert_eq!(wide.difference_of_peers(&narrow), None);
+        assert!(unit.difference_of_peers(&narrow).is_some());
     }
 
     /// Types with the same name in different modules, such as versions of a command, are

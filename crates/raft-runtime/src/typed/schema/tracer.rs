@@ -234,7 +234,8 @@ impl<'de> Deserializer<'de> for Part<'_> {
         visitor.visit_some(Part { notes: self.notes, location })
     }
 
-    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Unreadable> {
+    fn deserialize_unit<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Unreadable> {
+        self.value("nothing")?;
         visitor.visit_unit()
     }
 
@@ -243,7 +244,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
         _: &'static str,
         visitor: V,
     ) -> Result<V::Value, Unreadable> {
-        visitor.visit_unit()
+        self.deserialize_unit(visitor)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
