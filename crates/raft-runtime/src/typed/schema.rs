@@ -41,6 +41,9 @@ enum Kind {
     Enum(Vec<String>),
 }
 
+/// Ends the path of the names of a type that may have aliases. Only their order is compared.
+const WITH_ALIASES: &str = "#";
+
 /// Integer types with the same `postcard` encoding, in ascending size.
 const NUMBERS: [[&str; 4]; 2] = [["u16", "u32", "u64", "u128"], ["i16", "i32", "i64", "i128"]];
 
@@ -83,9 +86,10 @@ impl Shape {
     /// have additional variants at the end of an enum: an older program can run if they are not
     /// used yet.
     pub(crate) fn difference(&self, program: &Self) -> Option<String> {
-        self.0.iter().find_map(|(place, stored)| {
+        self.0.iter().filter(|it| !it.0.ends_with(WITH_ALIASES)).find_map(|(place, stored)| {
             let found = &program.0.get(place)?.kind;
-            let (what, before, now) = stored.kind.difference(found)?;
+            let swapped = || swapped_names(self.names(place), program.names(place));
+            let (what, before, now) = stored.kind.difference(found).or_else(swapped)?;
             let label = &stored.label;
             Some(format!(
                 "{label}: {what} is {before} in the stored data and {now} in this program"
@@ -93,11 +97,24 @@ impl Shape {
         })
     }
 
+    /// The names of the fields or variants of a part, maybe with aliases.
+    fn names(&self, place: &str) -> &[String] {
+        let parts = [place, &format!("{place}{WITH_ALIASES}")].map(|it| self.0.get(it));
+        let names = parts.into_iter().flatten().map(|it| match &it.kind {
+            Kind::Struct(names) | Kind::Enum(names) => &names[..],
+            Kind::Value(_) => &[],
+        });
+        names.into_iter().find(|it| !it.is_empty()).unwrap_or_default()
+    }
+
     /// Like [`difference`](Self::difference), but a peer may have wider numbers during an upgrade.
     /// A value that does not fit then stops this node, and is not misread.
     pub(crate) fn difference_of_peers(mut self, program: &Self) -> Option<String> {
         self.0.retain(|place, theirs| {
-            program.0.get(place).is_some_and(|own| own.kind.difference(&theirs.kind).is_some())
+            match (program.0.get(place).map(|it| &it.kind), &theirs.kind) {
+                (Some(Kind::Value(own)), Kind::Value(theirs)) => !is_widened(own, theirs),
+                _ => true,
+            }
         });
         self.difference(program)
     }
@@ -144,6 +161,14 @@ impl Kind {
             (stored, found) => Some(("it".to_owned(), stored.to_string(), found.to_string())),
         }
     }
+}
+
+/// The first place where the names that both lists have are in another order.
+fn swapped_names(stored: &[String], found: &[String]) -> Option<(String, String, String)> {
+    let before = stored.iter().filter(|it| found.contains(it));
+    let (before, now) =
+        before.zip(found.iter().filter(|it| stored.contains(it))).find(|(a, b)| a != b)?;
+    Some(("a name".to_owned(), quote(before), quote(now)))
 }
 
 fn quote(name: &str) -> String {
@@ -299,6 +324,33 @@ mod tests {
         unit.add::<Vec<()>>("state");
         assert_eq!(wide.difference_of_peers(&narrow), None);
         assert!(unit.difference_of_peers(&narrow).is_some());
+    }
+
+    #[test]
+    fn swapped_fields_are_found_beside_a_field_that_cannot_be_made_up_or_has_an_alias() {
+        #[derive(Deserialize)]
+        struct Endless(Box<Self>);
+        #[derive(Deserialize)]
+        enum Currency {
+            #[serde(alias = "Eur")]
+            Euro,
+        }
+        #[derive(Deserialize)]
+        struct Pay<T> {
+            from: u64,
+            to: u64,
+            currency: T,
+            note: u8,
+        }
+        #[derive(Deserialize)]
+        struct Swapped<T> {
+            to: u64,
+            from: u64,
+            currency: T,
+            note: u8,
+        }
+        assert!(difference::<Pay<Endless>, Swapped<Endless>>().is_some());
+        assert!(difference::<Pay<Currency>, Swapped<Currency>>().is_some());
     }
 
     /// Types with the same name in different modules, such as versions of a command, are

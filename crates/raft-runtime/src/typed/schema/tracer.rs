@@ -13,7 +13,7 @@ use serde::de::{
     SeqAccess, VariantAccess, Visitor,
 };
 
-use super::{Kind, NamedKind};
+use super::{Kind, NamedKind, WITH_ALIASES};
 
 /// Maximum number of dummy values. A type with more nested variants stays partly unknown.
 const VALUES_MAX: usize = 2_000;
@@ -68,6 +68,9 @@ pub(super) fn record_parts<T: DeserializeOwned>(
             break;
         }
     }
+    for (path, _) in std::mem::take(&mut notes.has_all_fields).into_iter().filter(|it| !it.1) {
+        notes.forget_names(&path);
+    }
     *kinds = notes.kinds;
     notes.needs_names
 }
@@ -81,9 +84,23 @@ struct Notes {
     rejections: BTreeMap<String, usize>,
     /// The path of the last part, if that is a dummy value for which there is another one.
     last_dummy: Option<String>,
+    /// For each struct, whether it has read a field for each of its names.
+    has_all_fields: BTreeMap<String, bool>,
     parts: usize,
     all_parts: usize,
     needs_names: Option<String>,
+}
+
+impl Notes {
+    /// Sets the names of a type aside, because some of them may be aliases.
+    fn forget_names(&mut self, path: &str) {
+        let Some(noted) = self.kinds.get_mut(path) else { return };
+        let all = noted.clone();
+        if let Kind::Struct(names) | Kind::Enum(names) = &mut noted.kind {
+            names.clear();
+            self.kinds.entry(format!("{path}{WITH_ALIASES}")).or_insert(all);
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -151,16 +168,6 @@ impl Part<'_> {
         *value.unwrap_or(&values[0])
     }
 
-    /// Clears the names of this type, because some of them are aliases.
-    fn forget_names(&mut self) {
-        if let Some(noted) = self.notes.kinds.get_mut(&self.location.path) {
-            match &mut noted.kind {
-                Kind::Struct(names) | Kind::Enum(names) => names.clear(),
-                Kind::Value(_) => {}
-            }
-        }
-    }
-
     /// Access to the parts of this value, with their names if they have any.
     fn parts<'b>(
         &'b mut self,
@@ -179,8 +186,9 @@ impl Part<'_> {
         self.note(Kind::Struct(fields.iter().map(ToString::to_string).collect()))?;
         let read = Cell::new(0);
         let value = visitor.visit_seq(self.parts(fields.len(), fields, &read));
-        if read.get() < fields.len() && (value.is_ok() || self.notes.last_dummy.is_none()) {
-            self.forget_names();
+        if self.location.repeats == 0 {
+            let has_all = self.notes.has_all_fields.entry(self.location.path).or_default();
+            *has_all |= read.get() == fields.len();
         }
         value
     }
@@ -407,14 +415,14 @@ impl<'de, 'a> EnumAccess<'de> for Variant<'a> {
     type Variant = Part<'a>;
 
     fn variant_seed<V: DeserializeSeed<'de>>(
-        mut self,
+        self,
         seed: V,
     ) -> Result<(V::Value, Part<'a>), Unreadable> {
         let index: U32Deserializer<Unreadable> = self.index.into_deserializer();
         let variant = seed.deserialize(index);
         if variant.is_err() {
             // The enum has fewer variants than names, so some names are aliases.
-            self.part.forget_names();
+            self.part.notes.forget_names(&self.part.location.path);
         }
         Ok((variant?, Part { notes: self.part.notes, location: self.inner }))
     }
