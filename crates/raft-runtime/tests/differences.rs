@@ -157,6 +157,32 @@ async fn another_backup_is_refused_after_the_others_have_taken_snapshots_and_res
     }
 }
 
+#[tokio::test]
+async fn another_backup_is_refused_by_a_leader_that_has_joined_later() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let start = |id, counts: [u64; 2]| {
+        let mut storage = FileStorage::open(directory.path().join(format!("{id}"))).unwrap();
+        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
+        bootstrap(&mut storage, &config(id, 3), &backup).unwrap();
+        builder(&network, config(id, 3)).storage(storage).replicate(Counters::default()).unwrap()
+    };
+    let joiner = builder(&network, RaftConfig::join(4)).replicate(Counters::default()).unwrap();
+    let nodes = [start(1, [70, 30]), start(2, [70, 30]), joiner];
+    let (first, joiner) = (nodes[0].raft(), nodes[2].raft().id());
+    first.add_member(joiner, "n4").await.unwrap();
+    first.status().wait_for(|it| it.membership.is_voter(joiner)).await.unwrap();
+    while nodes[2].raft().leader() != Some(joiner) {
+        for node in &nodes[..2] {
+            drop(node.raft().transfer_leadership(Some(joiner)).await);
+            drop(node.raft().barrier(Linearizable).await);
+        }
+    }
+    let third = start(3, [30, 70]);
+    await_refusal(third.raft()).await;
+    third.raft().shutdown().await;
+    end(&nodes).await;
+}
+
 /// A later release with the commands of [`Counters`], and another state.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Signed(HashMap<u8, i64>);

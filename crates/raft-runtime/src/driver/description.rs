@@ -8,7 +8,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
 use raft_core::{GroupId, Index, NodeId, SessionTag};
 use raft_net::RequestError;
-use raft_storage::operations::Fact;
+use raft_storage::operations::{Fact, GroupFact};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -44,8 +44,8 @@ pub(crate) struct Description {
     pub(crate) has_other_types: bool,
     pub(crate) fingerprints: Vec<(Index, u64)>,
     pub(crate) types: Bytes,
-    /// What its catalog says of the programs of nodes.
-    pub(crate) programs: Vec<Fact>,
+    /// What its catalog says of the programs of nodes, and of the backups of the group.
+    pub(crate) facts: Vec<Fact>,
 }
 
 /// Why a peer has not described its replica.
@@ -100,7 +100,7 @@ impl Description {
         }
         put_varint(&mut out, self.types.len() as u64);
         out.put_slice(&self.types);
-        out.extend(Fact::encode_all(&self.programs));
+        out.extend(Fact::encode_all(&self.facts));
         out.freeze()
     }
 
@@ -119,7 +119,7 @@ impl Description {
             has_other_types,
             fingerprints,
             types,
-            programs: Fact::decode_all(it.into_rest())?,
+            facts: Fact::decode_all(it.into_rest())?,
         })
     }
 }
@@ -133,6 +133,8 @@ impl Running {
         let is_member = members.members().contains_key(&self.id);
         let types = self.types.filter(|_| with_types).map(|it| (it.describe)());
         let catalog = self.knowledge.catalog.lock();
+        let backups =
+            catalog.of(self.group).iter().filter(|it| matches!(it, GroupFact::Backup { .. }));
         Description {
             version: self.application_version,
             reached: catalog.version(self.group).max(seen.filter(|_| is_member).unwrap_or(0)),
@@ -140,7 +142,10 @@ impl Running {
             has_other_types: self.knowledge.types.lock().len() > 1,
             fingerprints: self.shared.health.fingerprints.lock().clone(),
             types: types.unwrap_or_default().into(),
-            programs: catalog.programs().collect(),
+            facts: catalog
+                .programs()
+                .chain(backups.map(|it| Fact::Group(self.group, it.clone())))
+                .collect(),
         }
     }
 
@@ -170,7 +175,7 @@ impl Running {
         let answer = answer.and_then(|it| Description::decode(it).map_err(|_| Undescribed::Absent));
         if !matches!(answer, Err(Undescribed::NotSent | Undescribed::Silent)) {
             let own = Fact::Program { node, is_current: answer != Err(Undescribed::Old) };
-            let others = answer.iter().flat_map(|it| &it.programs).cloned();
+            let others = answer.iter().flat_map(|it| &it.facts).cloned();
             self.remember(others.chain([own])).await;
         }
         answer

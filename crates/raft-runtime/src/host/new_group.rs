@@ -219,20 +219,19 @@ impl GroupHost {
     async fn try_split_again(&self, group: &Raft, split: &Split) {
         let (new, at) = (split.new, split.at.clone());
         if group.with_applier(move |it| it.check_split(new, &at).is_ok()).await == Ok(true) {
-            self.spread(vec![Fact::Group(group.group(), GroupFact::Repeatable(new))]);
-        }
-    }
-
-    /// Finds out whether the consent of a backup of the new group proves that it is older.
-    async fn try_split_in_part(&self, split: &Split) {
-        let (new, at) = (split.new, split.at.clone());
-        let Some(part) = self.raft(new) else { return };
-        let refuses = part.with_applier(move |it| it.check_split(new, &at).is_err());
-        if timeout(self.inner.settings.config.election_timeout_max, refuses).await == Ok(Ok(true)) {
-            let fact = Fact::Group(new, GroupFact::Bounded);
+            let fact = Fact::Group(group.group(), GroupFact::Repeatable(new));
             self.catalog().learn([fact.clone()]);
             self.spread(vec![fact]);
         }
+    }
+
+    /// Finds that out for the new group. The end of the split does not wait for a slow state.
+    async fn try_split_in_part(&self, split: &Split) {
+        let Some(part) = self.raft(split.new) else { return };
+        let (host, split) = (self.clone(), split.clone());
+        let tried =
+            self.inner.runtime.spawn(async move { host.try_split_again(&part, &split).await });
+        drop(timeout(self.inner.settings.config.election_timeout_max, tried).await);
     }
 
     /// The new group may have left this node, or never have been on it.

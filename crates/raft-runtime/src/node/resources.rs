@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use raft_core::{GroupId, Identity, Index, RaftConfig, RaftNode, Time};
 use raft_net::{Inbox, InboxLimits, Transport};
-use raft_storage::operations::{Fact, GroupFact};
 use raft_storage::{Applier, Copies, FIRST, SnapshotManager, Storage};
 use tokio::sync::{Notify, watch};
 
@@ -128,29 +127,6 @@ impl Resources {
         Ok((Self { opened, registry, transport, disk, snapshots, stages, events, pool }, executor))
     }
 
-    /// Stores the fingerprint of a backup, or recalls it once the state has moved on.
-    fn keep_first_fingerprint(
-        &self,
-        id: GroupId,
-        taken: Option<u64>,
-        settings: &GroupSettings,
-    ) -> Option<u64> {
-        if self.registry.is_host {
-            return taken;
-        }
-        let (knowledge, version) = (&self.registry.knowledge, settings.application_version);
-        if let Some(fingerprint) = taken {
-            let fact = Fact::Group(id, GroupFact::Backup { version, fingerprint });
-            knowledge.catalog.lock().learn([fact]);
-            knowledge.try_save();
-        }
-        let recall = |it: &GroupFact| {
-            let GroupFact::Backup { version: own, fingerprint } = *it else { return None };
-            (own == version).then_some(fingerprint)
-        };
-        taken.or_else(|| knowledge.catalog.lock().of(id).iter().rev().find_map(recall))
-    }
-
     /// Prepares a group to run. Returns its handle, its main loop, and the sender that notifies the
     /// handles when the group has stopped. The caller tells the registry that it has started.
     pub(crate) fn group(
@@ -164,9 +140,8 @@ impl Resources {
         node.reserve_for(settings.uses_reserve);
         let event_log = EventLog::of_group(id, Arc::clone(&self.events));
         let (shared, status) = share(&node, &applier, settings, self.stages.clone(), event_log);
-        let first_fingerprint = self.keep_first_fingerprint(id, first_fingerprint, settings);
         shared.health.fingerprints.lock().extend(first_fingerprint.map(|it| (FIRST.index, it)));
-        let newcomer = Newcomer::new(&node, settings.types.is_some(), first_fingerprint.is_some());
+        let newcomer = Newcomer::new(&node, settings.types.is_some(), first_fingerprint);
         let watch = Watch::new(&applier, settings.operation_timeout, newcomer);
         let (ended_sender, ended) = watch::channel(None);
         let running = Arc::new(self.running(&group, &shared, ended, settings));

@@ -334,10 +334,25 @@ async fn a_first_history_that_a_restore_has_not_seen_stops_when_it_returns() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_was_recovered_without_news_of_its_deletion_stops_when_it_gets_them() {
+    recover_without_news(async |cluster| in_time(cluster[1].delete_group(ID)).await.unwrap()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_was_recovered_after_its_last_member_left_stops_when_it_hears_of_that() {
+    recover_without_news(async |cluster| {
+        in_time(cluster[1].raft(ID).unwrap().remove_member(node(3))).await.unwrap();
+        cluster[2].remove(ID).await.unwrap();
+        cluster[1].remove(ID).await.unwrap();
+    })
+    .await;
+}
+
+/// Lets node 3 recover group 1, which the others have ended while it was away.
+async fn recover_without_news(end: impl AsyncFnOnce(&Cluster)) {
     let mut cluster = Cluster::new(3, 1).await;
     cluster.read(3, 1).await;
     cluster.stop(3).await;
-    in_time(cluster[1].delete_group(ID)).await.unwrap();
+    end(&cluster).await;
     cluster.stop(1).await;
     cluster.stop(2).await;
     cluster.start(3).await;
@@ -347,6 +362,41 @@ async fn a_group_that_was_recovered_without_news_of_its_deletion_stops_when_it_g
     assert_eq!(in_time(cluster[3].recover()).await, Err(OperationError::Conflict(vec![ID])));
     in_time(cluster[3].delete_group(ID)).await.unwrap();
     assert!(cluster[3].list().is_empty());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_backup_of_a_new_group_is_refused_if_it_has_the_part_of_an_earlier_split() {
+    let (cluster, [last, middle]) = (Cluster::new(1, 1).await, [8, 9].map(GroupId::new));
+    cluster.write(1, 1, "abc").await;
+    in_time(cluster[1].split(ID, last, "c")).await.unwrap();
+    in_time(cluster[1].split(ID, middle, "b")).await.unwrap();
+    let refused = in_time(cluster[1].restore_group(middle, nodes(&[1]), backup("bc"))).await;
+    assert!(matches!(&refused, Err(OperationError::Invalid(it)) if it.contains("group 8 serves")));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_group_is_restored_only_once_no_node_may_have_the_history_that_took_its_keys() {
+    let (mut cluster, new) = (Cluster::new(3, 0).await, GroupId::new(9));
+    in_time(cluster[1].create_groups([ID], nodes(&[2, 3]))).await.unwrap();
+    cluster.write(2, 1, "ab").await;
+    in_time(cluster[2].split(ID, new, "b")).await.unwrap();
+    in_time(cluster[2].delete_group(new)).await.unwrap();
+    in_time(cluster[2].restore_group(ID, nodes(&[2, 3]), backup("ab"))).await.unwrap();
+    cluster.wipe(3).await;
+    in_time(cluster[2].recover()).await.unwrap();
+    cluster[1].placements().await;
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    let restore = cluster[1].restore_group(new, nodes(&[1]), backup("b"));
+    let refused = in_time(restore.without([node(2), node(3)])).await;
+    assert_eq!(refused, Err(OperationError::Conflict(vec![new])));
+    for member in [2, 3] {
+        cluster.start(member).await;
+        cluster[member].discard(ID).await.unwrap();
+    }
+    in_time(cluster[1].restore_group(new, nodes(&[1]), backup("b"))).await.unwrap();
     cluster.end().await;
 }
 

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
 use raft_core::{EntryId, GroupId, History, HistoryId, Membership, NodeId};
 
-use super::ALL;
 use crate::{FIRST, Split};
 
 /// Stands for the first history of a group, in a restore that has found no replica of it.
@@ -44,6 +43,7 @@ pub enum GroupFact {
     Begun(HistoryId),
     Split(Box<SplitFact>),
     /// The state would agree to the split into this group again, so its consent proves nothing.
+    /// That is the state of the old group, or that of the new group itself.
     Repeatable(GroupId),
     /// The replicas of a history are to be deleted, unless they have later entries.
     Ended {
@@ -53,11 +53,10 @@ pub enum GroupFact {
     },
     /// All members have run this version of the application.
     Version(u32),
-    /// The state of this new group refuses the split that made it, so a backup that agrees is older.
-    Bounded,
-    /// The fingerprint of the backup with which the node was bootstrapped, in this version of the
-    /// application. Only a node with one group has it, which passes no facts on.
+    /// A history has committed entries on a backup with this fingerprint, in this version of the
+    /// application.
     Backup {
+        history: Option<HistoryId>,
         version: u32,
         fingerprint: u64,
     },
@@ -112,7 +111,7 @@ pub enum Standing {
     Orphan {
         old: GroupId,
     },
-    /// It continues a history that a caller had deleted without knowing of the recovery.
+    /// It stems from the recovery of a history that had ended on other nodes.
     Revived,
     Ended {
         keeps_copy: bool,
@@ -176,7 +175,10 @@ impl Fact {
             self,
             Self::Node { .. }
                 | Self::Program { .. }
-                | Self::Group(_, GroupFact::Created(_) | GroupFact::Version(_))
+                | Self::Group(
+                    _,
+                    GroupFact::Created(_) | GroupFact::Version(_) | GroupFact::Backup { .. }
+                )
         )
     }
 }
@@ -408,18 +410,19 @@ impl Catalog {
         }
     }
 
-    /// Whether a history continues one that `delete_group` has ended, which sets no last entry.
+    /// Whether a history continues one that has ended after the entries of the survivor.
     fn is_revived(&self, group: GroupId, history: Option<HistoryId>) -> bool {
-        let before = |history: &Option<HistoryId>| {
-            let mut all = self.replacements(group, true);
-            all.find(|it| it.continues && Some(it.by) == *history).map(|it| it.old)
+        let origin = |history| {
+            self.replacements(group, true).find(|it| it.continues && Some(it.by) == history)
         };
-        let is_deleted = |old| {
+        let has_ended = |origin: &Replacement| {
             self.of(group).iter().any(|it| {
-                matches!(it, GroupFact::Ended { history, upto, .. } if *history == old && upto.index == ALL)
+                let GroupFact::Ended { history, upto, .. } = it else { return false };
+                *history == origin.old && *upto > origin.upto
             })
         };
-        std::iter::successors(before(&history), before).take(self.of(group).len()).any(is_deleted)
+        let origins = std::iter::successors(origin(history), |it| origin(it.old));
+        origins.take(self.of(group).len()).any(has_ended)
     }
 
     pub(super) fn standing(
@@ -456,6 +459,8 @@ impl Catalog {
                 |it: &Replacement| it.may_have_part(split) && !outlasted.contains(&it.by);
             if self.replacements(old, true).any(has_keys) {
                 return Standing::Orphan { old };
+            } else if self.is_revived(old, split.history) {
+                return Standing::Revived;
             }
             (new, history) = (old, split.history);
         }

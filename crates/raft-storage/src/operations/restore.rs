@@ -144,11 +144,8 @@ impl Planner<'_> {
         let member =
             |(node, it): (&NodeId, &Place)| (*node, (it.address.clone(), Promotion::Automatic));
         let splits = catalog.splits(id);
-        // A history that no node shows may still have the keys.
-        let sources = || catalog.line_of(id).skip(1);
         let mut outlasts = catalog.takers_of_keys(id);
-        outlasts
-            .retain(|it| !sources().any(|old| self.survey.unseen_histories(old).any(|h| h == *it)));
+        outlasts.retain(|_| !self.may_have_lost_keys(id));
         let beginning = Beginning {
             members: self.places.iter().map(member).collect(),
             above: highest(&group),
@@ -163,14 +160,39 @@ impl Planner<'_> {
             .into_iter()
             .filter(tells)
             .map(|it| (it.clone(), self.survey.has_keys_of(it.new)));
-        BeforeRestore::Begins(beginning, splits.chain(self.origin(id)).collect())
+        BeforeRestore::Begins(beginning, splits.chain(self.bounds(id)).collect())
     }
 
-    /// The split that made a group, if a backup that agrees to it has keys of other groups.
-    fn origin(&self, id: GroupId) -> Option<(SplitFact, bool)> {
-        let catalog = &self.survey.catalog;
-        let old = catalog.source_of(id).filter(|_| catalog.of(id).contains(&GroupFact::Bounded))?;
-        catalog.splits(old).into_iter().find(|it| it.new == id).map(|it| (it.clone(), true))
+    /// The splits that have set the bounds of a group which was split off. A backup that agrees to
+    /// one of them has keys of other groups.
+    fn bounds(&self, id: GroupId) -> Vec<(SplitFact, bool)> {
+        let (catalog, mut bounds) = (&self.survey.catalog, Vec::new());
+        for (new, old) in catalog.line_of(id).zip(catalog.line_of(id).skip(1)) {
+            let splits = catalog.splits(old);
+            let Some(own) = splits.iter().find(|it| it.new == new) else { break };
+            let tells = |group, new| !catalog.of(group).contains(&GroupFact::Repeatable(new));
+            let is_bound = |it: &&&SplitFact| {
+                if it.new == new {
+                    return new == id && tells(id, id);
+                }
+                // The groups of other histories may have had the same keys.
+                let is_earlier = it.history == own.history && it.id < own.id;
+                tells(old, it.new) && (is_earlier || self.survey.has_keys_of(it.new))
+            };
+            bounds.extend(splits.iter().filter(is_bound).map(|it| ((*it).clone(), true)));
+        }
+        bounds
+    }
+
+    /// Whether nodes that do not answer may have a history which has got the keys of a group back.
+    fn may_have_lost_keys(&self, id: GroupId) -> bool {
+        let (survey, catalog) = (self.survey, &self.survey.catalog);
+        let has_keys = |(new, old)| {
+            let mut unseen = survey.unseen_histories(old);
+            unseen.any(|it| catalog.regained_parts(old, Some(it)).contains(&new))
+        };
+        catalog.nodes().any(|it| !survey.answers(it.0))
+            && catalog.line_of(id).zip(catalog.line_of(id).skip(1)).any(has_keys)
     }
 
     /// The task of a restore that has begun this history.
@@ -249,5 +271,6 @@ pub fn last_member_leaves(
         && history.is_none_or(|it| !catalog.of(id).contains(&GroupFact::Begun(it.id())));
     let ended =
         GroupFact::Ended { history: history.map(History::id), upto: last, keeps_copy: true };
-    (membership.members().len() == 1 && !is_first).then_some(Fact::Group(id, ended))
+    let counts = catalog.standing_of(id, membership, last) == Standing::Current;
+    (membership.members().len() == 1 && !is_first && counts).then_some(Fact::Group(id, ended))
 }

@@ -176,8 +176,12 @@ impl Survey {
 
     /// Whether the catalog tells of a group that may run on nodes which no replica at hand names.
     pub fn may_run_elsewhere(&self, id: GroupId) -> bool {
+        let is_at_hand = |it: &Group| {
+            let has_data = |node| it.replicas.get(&node).is_some_and(|it| it.last != EntryId::ZERO);
+            !it.membership.is_empty() && it.membership.has_quorum(has_data)
+        };
         let is_known = !self.catalog.of(id).is_empty() && !self.catalog.has_ended(id);
-        is_known && self.groups.get(&id).is_none_or(|it| it.membership.is_empty())
+        is_known && !self.groups.get(&id).is_some_and(is_at_hand)
             || self.unseen_histories(id).next().is_some()
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use raft_core::{Body, FatalError, History, Index, Message, NodeId, RaftNode, Time, Trouble};
 use raft_storage::FIRST;
+use raft_storage::operations::{Fact, GroupFact};
 use tokio::time::Instant;
 
 use super::GroupLoop;
@@ -24,6 +25,8 @@ pub(crate) struct Newcomer {
     origin: Index,
     /// The commit index when the last peer has answered.
     met_at: Index,
+    /// The fingerprint of the backup, until the group has committed entries on it.
+    backup: Option<u64>,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -35,12 +38,12 @@ enum Peer {
 }
 
 impl Newcomer {
-    pub(crate) fn new(node: &RaftNode, has_types: bool, has_backup: bool) -> Option<Box<Self>> {
+    pub(crate) fn new(node: &RaftNode, has_types: bool, backup: Option<u64>) -> Option<Box<Self>> {
         let log = node.state().log();
         let first = log.snapshot().and_then(|it| it.membership.history()).map(History::since);
         let origin = first.filter(|it| *it == log.base()).unwrap_or_default().index;
-        (has_types || has_backup && node.state().commit_index() <= origin)
-            .then(|| Box::new(Self { origin, met_at: origin, peers: BTreeMap::new() }))
+        (has_types || backup.is_some())
+            .then(|| Box::new(Self { origin, met_at: origin, backup, peers: BTreeMap::new() }))
     }
 
     /// Lets a peer that has connected again be asked anew, because it may have been corrected.
@@ -62,7 +65,7 @@ impl GroupLoop {
     pub(super) fn screen(&mut self, message: Message) -> Option<Message> {
         let (from, committed) = (message.from.node, self.node.state().commit_index());
         let Some(newcomer) = &mut self.watch.newcomer else { return Some(message) };
-        let has_state = matches!(message.body, Body::InstallSnapshot(_));
+        let has_state = matches!(&message.body, Body::InstallSnapshot(it) if it.snapshot.last_included.index > committed);
         if committed > newcomer.origin && !has_state {
             // Entries are committed again, so what is known of peers is not needed any more.
             if committed > newcomer.met_at && !newcomer.peers.is_empty() {
@@ -71,7 +74,7 @@ impl GroupLoop {
             }
             return Some(message);
         }
-        let leads = has_state || matches!(message.body, Body::AppendEntries(_));
+        let leads = matches!(message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
         match newcomer.peers.get_mut(&from) {
             Some(Peer::Differs(_)) => {}
             // The leader sends a snapshot again that comes while it is asked about its entries.
@@ -91,6 +94,21 @@ impl GroupLoop {
             Some(Peer::Asked(..) | Peer::Same(_)) | None => return Some(message),
         }
         None
+    }
+
+    /// Records which backup the group has, for leaders that restart or join later.
+    pub(super) fn confirm_backup(&mut self) {
+        let has_moved_on = self.node.state().commit_index() > FIRST.index;
+        let newcomer = self.watch.newcomer.as_mut().filter(|_| has_moved_on);
+        let Some(fingerprint) = newcomer.and_then(|it| it.backup.take()) else { return };
+        // A snapshot of the leader may have replaced a backup that was never compared.
+        if self.node.state().log().base().index > FIRST.index {
+            return;
+        }
+        let own = Arc::clone(&self.running);
+        let history = self.node.state().membership().history().map(History::id);
+        let fact = GroupFact::Backup { history, version: own.application_version, fingerprint };
+        tokio::spawn(async move { own.remember([Fact::Group(own.group, fact)]).await });
     }
 
     pub(super) fn met(
@@ -130,6 +148,23 @@ impl Running {
         first_fingerprint(&self.shared.health.fingerprints.lock())
     }
 
+    /// Compares the backup with that of a leader, or else with what the catalog has recorded.
+    fn has_other_backup(&self, leader: &Description) -> bool {
+        let Some(own) = self.first_fingerprint() else { return false };
+        let is_comparable = leader.version == self.application_version;
+        if let Some(theirs) = first_fingerprint(&leader.fingerprints).filter(|_| is_comparable) {
+            return own != theirs;
+        }
+        let own_history = self.shared.status.borrow().membership.history().map(History::id);
+        let catalog = self.knowledge.catalog.lock();
+        let verdicts = catalog.of(self.group).iter().filter_map(|it| {
+            let GroupFact::Backup { history, version, fingerprint } = *it else { return None };
+            ((history, version) == (own_history, self.application_version))
+                .then_some(fingerprint != own)
+        });
+        verdicts.min().unwrap_or(false)
+    }
+
     async fn meet(&self, node: NodeId, with_state: bool) -> Likeness {
         let (heard_at, peer) = (Instant::now(), self.knowledge.peer(node));
         let mut peer = peer.lock().await;
@@ -156,8 +191,8 @@ impl Running {
                 peer.same_types.insert((types.id)(), asked_at);
             }
         }
-        let both = self.first_fingerprint().zip(first_fingerprint(&theirs.fingerprints));
-        if theirs.version == self.application_version && both.is_some_and(|(a, b)| a != b) {
+        // A snapshot replaces the backup.
+        if !with_state && self.has_other_backup(&theirs) {
             return Likeness::Differs(
                 "they were bootstrapped with different states: bootstrap the node with the wrong \
                  one again, on an empty disk"

@@ -28,6 +28,7 @@ impl GroupLoop {
         self.stages.apply(applied.last().index, at);
         let before = self.node.state().last_applied();
         self.node.handle_applied(now, applied);
+        self.confirm_backup();
         let has_waited = |(index, _): &(Index, _)| before < *index || before == Index::ZERO;
         if self.wanted_snapshots.iter().any(has_waited) {
             // The snapshot was requested before the core knew that its entry is applied.

@@ -113,9 +113,9 @@ impl GroupFact {
                 out.put_u8(8);
                 out.put_u32_le(*version);
             }
-            Self::Bounded => out.put_u8(9),
-            Self::Backup { version, fingerprint } => {
+            Self::Backup { history, version, fingerprint } => {
                 out.put_u8(10);
+                put_history(out, *history);
                 out.put_u32_le(*version);
                 out.put_u64_le(*fingerprint);
             }
@@ -156,8 +156,11 @@ impl GroupFact {
                 keeps_copy: it.byte("copy")? != 0,
             },
             8 => Self::Version(it.u32("version")?),
-            9 => Self::Bounded,
-            10 => Self::Backup { version: it.u32("version")?, fingerprint: it.u64("fingerprint")? },
+            10 => Self::Backup {
+                history: take_history(it)?,
+                version: it.u32("version")?,
+                fingerprint: it.u64("fingerprint")?,
+            },
             _ => return Ok(None),
         }))
     }
