@@ -216,7 +216,8 @@ async fn a_member_without_a_snapshot_takes_none_whose_state_it_would_misread() {
 }
 
 #[tokio::test]
-async fn an_initial_member_with_other_types_stays_refused_although_it_has_an_entry() {
+async fn an_initial_member_with_other_types_is_refused_although_it_has_an_entry_until_it_is_corrected()
+ {
     let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
     let start = |id| on_disk(&network, config(id, 3), directory.path());
     let nodes = [1, 2].map(|id| start(id).replicate(Counters::default()).unwrap());
@@ -232,6 +233,28 @@ async fn an_initial_member_with_other_types_stays_refused_although_it_has_an_ent
         await_refusal(third.raft()).await;
         third.raft().shutdown().await;
     }
+    let corrected = start(3).replicate(Counters::default()).unwrap();
+    corrected.propose(Command::Add(1)).await.unwrap();
+    end(&[corrected]).await;
+    end(&nodes).await;
+}
+
+#[tokio::test]
+async fn a_member_whose_disk_does_not_know_the_types_of_its_leader_reports_them() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let start = |id| on_disk(&network, config(id, 3), directory.path());
+    let nodes = [1, 2, 3].map(|id| start(id).replicate(Counters::default()).unwrap());
+    for _ in 0..3 {
+        nodes[2].propose(Command::Add(1)).await.unwrap();
+    }
+    end(&nodes[2..]).await;
+    std::fs::remove_file(directory.path().join("n3/TYPES")).unwrap();
+    let third = start(3).replicate(Reordered::default()).unwrap();
+    third.raft().avoid_leading(true);
+    while !differs(third.raft()) {
+        nodes[0].propose(Command::Add(1)).await.unwrap();
+    }
+    third.raft().shutdown().await;
     end(&nodes).await;
 }
 

@@ -244,8 +244,12 @@ async fn a_state_that_cannot_be_read_again_keeps_its_log_and_an_answer_stops_no_
 async fn a_group_keeps_its_encoding_and_the_check_of_types_knows_the_limits_of_the_compact_one() {
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (compact, named) = (List::<u8, false>(Vec::new()), List::<u8, true>(Vec::new()));
-    start(first.path(), 1, &compact).unwrap()[0].raft().shutdown().await;
-    start(second.path(), 1, &named).unwrap()[0].raft().shutdown().await;
+    let nodes =
+        (start(first.path(), 1, &compact).unwrap(), start(second.path(), 1, &named).unwrap());
+    for node in [nodes.0[0].raft(), nodes.1[0].raft()] {
+        node.open_session().await.unwrap();
+        node.shutdown().await;
+    }
     let errors = [start(first.path(), 1, &named).err(), start(second.path(), 1, &compact).err()];
     assert!(errors.iter().all(|it| format!("{it:?}").contains("in Encoding::Named")), "{errors:?}");
 

@@ -48,13 +48,18 @@ pub(crate) fn compare_types<S: State>(
     let program = shape_with_warning::<S>();
     let stored = storage.types().map_err(StartError::Storage)?;
     // A description that cannot be decoded was written by a later version.
+    // The first entry of a term is no command, so a node that was refused may get other types.
+    let has_data = restored.snapshot.is_some()
+        || restored.hard_state.commit.get() > 0
+        || restored.last.index.get() > restored.terms.len() as u64;
     let known = match stored.as_deref().map(decode::<Shape>) {
         Some(None) => return Ok(()),
-        Some(Some(stored)) => stored,
-        None => Shape::default(),
+        Some(Some(stored)) if has_data => stored,
+        Some(Some(_)) | None => Shape::default(),
     };
     let mut known = readable(known, restored, &program)?;
-    if known.learn(&program) {
+    known.learn(&program);
+    if stored != Some(encode(&known)) {
         storage.set_types(&encode(&known)).map_err(StartError::Storage)?;
     }
     Ok(())

@@ -9,7 +9,7 @@ mod loss;
 
 use bytes::Bytes;
 use raft_core::{EntryId, FatalError};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize as _, Serialize};
 
 pub(super) use self::fingerprint::fingerprint;
@@ -166,7 +166,7 @@ impl Format {
                 return Err(format!(
                     "version {version} has stored a value of which this program, of version {}, \
                      would drop a part: run that version; to remove a field, raise \
-                     State::VERSION, and call compact_log in the earlier program first",
+                     State::VERSION, and take a snapshot in the earlier program first",
                     self.version
                 ));
             }
@@ -193,10 +193,13 @@ impl<'a, T: Serialize + DeserializeOwned> Named<'a, T> {
         let version = u32::deserialize(&mut header).map_err(failed)?;
         let written = u64::deserialize(&mut header).map_err(failed)?;
         let all = *bytes;
-        let mut reader = rmp_serde::Deserializer::new(&mut *bytes).with_human_readable();
+        // Only the reader of a slice lends its texts to a type, and it does not say where it ends.
+        IgnoredAny::deserialize(&mut rmp_serde::Deserializer::new(&mut *bytes)).map_err(failed)?;
+        let stored = &all[..all.len() - bytes.len()];
+        let mut reader = rmp_serde::Deserializer::from_read_ref(stored).with_human_readable();
         let value = T::deserialize(&mut reader).map_err(failed)?;
         let is_same = fingerprint(&value, Encoding::Named) == Ok(written);
-        Ok(Self { version, value, is_same, stored: &all[..all.len() - bytes.len()] })
+        Ok(Self { version, value, is_same, stored })
     }
 }
 

@@ -381,11 +381,11 @@ mod tests {
     #[test]
     fn parts_behind_a_number_an_id_or_a_date_that_rejects_the_first_dummy_are_compared() {
         #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
-        #[serde(try_from = "String")]
+        #[serde(try_from = "&str")]
         struct Date;
-        impl TryFrom<String> for Date {
+        impl TryFrom<&str> for Date {
             type Error = u8;
-            fn try_from(text: String) -> Result<Self, u8> {
+            fn try_from(text: &str) -> Result<Self, u8> {
                 (text.len() == 10).then_some(Self).ok_or(0)
             }
         }

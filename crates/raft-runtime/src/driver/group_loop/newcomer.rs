@@ -27,6 +27,8 @@ pub(crate) struct Newcomer {
     met_at: Index,
     /// The fingerprint of the backup, until the group has committed entries on it.
     backup: Option<u64>,
+    /// The leader whose program was compared last.
+    leader: Option<NodeId>,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -42,12 +44,14 @@ impl Newcomer {
         let log = node.state().log();
         let first = log.snapshot().and_then(|it| it.membership.history()).map(History::since);
         let origin = first.filter(|it| *it == log.base()).unwrap_or_default().index;
-        (has_types || backup.is_some())
-            .then(|| Box::new(Self { origin, met_at: origin, backup, peers: BTreeMap::new() }))
+        (has_types || backup.is_some()).then(|| {
+            Box::new(Self { origin, met_at: origin, backup, leader: None, peers: BTreeMap::new() })
+        })
     }
 
     /// Lets a peer that has connected again be asked anew, because it may have been corrected.
     pub(super) fn forget(&mut self, node: NodeId) {
+        self.leader.take_if(|it| *it == node);
         self.peers.retain(|peer, it| *peer != node || matches!(it, Peer::Asked(..)));
     }
 
@@ -71,6 +75,10 @@ impl GroupLoop {
             if committed > newcomer.met_at && !newcomer.peers.is_empty() {
                 let peers = std::mem::take(&mut newcomer.peers).into_iter();
                 newcomer.peers = peers.filter(|it| matches!(it.1, Peer::Asked(..))).collect();
+            }
+            if matches!(message.body, Body::AppendEntries(_)) && newcomer.leader != Some(from) {
+                newcomer.leader = Some(from);
+                tokio::spawn(Arc::clone(&self.running).report_difference(from));
             }
             return Some(message);
         }
@@ -126,6 +134,7 @@ impl GroupLoop {
             Likeness::Unknown => {}
             Likeness::Same => {
                 newcomer.peers.insert(peer, Peer::Same(with_state));
+                newcomer.leader = Some(peer);
                 for message in held {
                     self.node.handle_message(now, message);
                 }
@@ -165,6 +174,14 @@ impl Running {
         verdicts.min().unwrap_or(false)
     }
 
+    /// A member that has skipped a release has never compared its types with those of that one. It
+    /// only reports a difference, because an operator may know that both are encoded alike.
+    async fn report_difference(self: Arc<Self>, peer: NodeId) {
+        if let Likeness::Differs(reason) = self.meet(peer, false).await {
+            self.inputs.push(Input::Compared(Some(Box::new(Trouble::OtherState { peer, reason }))));
+        }
+    }
+
     async fn meet(&self, node: NodeId, with_state: bool) -> Likeness {
         let (heard_at, peer) = (Instant::now(), self.knowledge.peer(node));
         let mut peer = peer.lock().await;
@@ -195,7 +212,7 @@ impl Running {
         if !with_state && self.has_other_backup(&theirs) {
             return Likeness::Differs(
                 "they were bootstrapped with different states: bootstrap the node with the wrong \
-                 one again, on an empty disk"
+                 one again, on an empty disk, and readmit it"
                     .to_owned(),
             );
         }

@@ -59,6 +59,21 @@ fn a_new_field_is_read_in_both_directions_until_it_is_used() {
 }
 
 #[test]
+fn both_encodings_lend_their_texts_to_a_type() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(from = "&str")]
+    struct Code(String);
+    impl From<&str> for Code {
+        fn from(text: &str) -> Self {
+            Self(text.to_owned())
+        }
+    }
+    for format in [named(0), COMPACT] {
+        format.write_command(&Code::from("EUR")).unwrap();
+    }
+}
+
+#[test]
 fn neither_encoding_reads_the_other() {
     let error = named(0).read::<Second>(&COMPACT.write(&ada()).unwrap()).unwrap_err();
     assert_eq!(error, "it was not stored with Encoding::Named");

@@ -227,10 +227,10 @@ impl<'de> Deserializer<'de> for Part<'_> {
         deserialize_f32 visit_f32 "f32" NUMBERS, From::from;
         deserialize_f64 visit_f64 "f64" NUMBERS, From::from;
         deserialize_char visit_char "char" ['0'], identity;
-        deserialize_str visit_str "text" TEXTS, identity;
-        deserialize_string visit_str "text" TEXTS, identity;
-        deserialize_bytes visit_bytes "bytes" LENGTHS, |length| &[0; 64][..length];
-        deserialize_byte_buf visit_bytes "bytes" LENGTHS, |length| &[0; 64][..length];
+        deserialize_str visit_borrowed_str "text" TEXTS, identity;
+        deserialize_string visit_borrowed_str "text" TEXTS, identity;
+        deserialize_bytes visit_borrowed_bytes "bytes" LENGTHS, |length| &[0; 64][..length];
+        deserialize_byte_buf visit_borrowed_bytes "bytes" LENGTHS, |length| &[0; 64][..length];
     }
 
     fn deserialize_option<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Unreadable> {
