@@ -194,6 +194,22 @@ async fn a_database_from_before_a_restore_is_replaced_and_a_copy_of_it_is_kept()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_bootstrap_replaces_a_database_whose_backup_had_the_same_bytes() {
+    let (file, config) = (File::default(), RaftConfig::new(1, vec![2, 3]));
+    for sum in [12, 21] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut storage = FileStorage::open(directory.path()).unwrap();
+        let backup = Sum::opener(Arc::new(Mutex::new(Some(Image { sum, ..Image::default() }))));
+        raft_runtime::bootstrap(&mut storage, &config, &DatabaseStateMachine::new(backup)).unwrap();
+        let builder = raft_runtime::Raft::builder(config.clone()).storage(storage);
+        let builder = builder.transport(Loopback::network().join());
+        let node = builder.replicate_database(Sum::opener(Arc::clone(&file))).unwrap();
+        node.raft().shutdown().await;
+        assert_eq!(file.lock().unwrap().as_ref().unwrap().sum, sum);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_go_on_during_a_read_and_the_deletion_of_the_group_waits_for_it() {
     let sums = Sums::new().await;
     sums.add(1).await;
