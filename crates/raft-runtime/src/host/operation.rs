@@ -309,7 +309,7 @@ impl Operation {
                 (self.report)(reported.insert(progress));
             }
             if is_over {
-                self.pass_on_news(&mut nodes, &survey).await;
+                self.pass_on_news(&mut nodes, &survey, disputed.is_empty()).await;
                 return self.goal.result(stuck, disputed);
             }
             // Surveys take at most a fifth of the time, however many groups there are.
@@ -319,9 +319,11 @@ impl Operation {
         }
     }
 
-    /// Tells all nodes what the last survey has found, and that a drained node is gone.
-    async fn pass_on_news(&mut self, nodes: &mut Introductions, survey: &Survey) {
+    /// Tells all nodes what the last survey has found, and that a drained node is gone. After a
+    /// conflict it stays known, because it may have the replica that counts.
+    async fn pass_on_news(&mut self, nodes: &mut Introductions, survey: &Survey, is_clear: bool) {
         if let Goal::Drain(node) = self.goal
+            && is_clear
             && !survey.members().contains(&node)
         {
             let mut catalog = self.host.catalog();

@@ -370,7 +370,9 @@ async fn the_backup_of_a_new_group_is_refused_if_it_has_the_part_of_an_earlier_s
     let (cluster, [last, middle]) = (Cluster::new(1, 1).await, [8, 9].map(GroupId::new));
     cluster.write(1, 1, "abc").await;
     in_time(cluster[1].split(ID, last, "c")).await.unwrap();
+    in_time(cluster[1].restore_group(ID, nodes(&[1]), backup("ab"))).await.unwrap();
     in_time(cluster[1].split(ID, middle, "b")).await.unwrap();
+    in_time(cluster[1].delete_group(last)).await.unwrap();
     let refused = in_time(cluster[1].restore_group(middle, nodes(&[1]), backup("bc"))).await;
     assert!(matches!(&refused, Err(OperationError::Invalid(it)) if it.contains("group 8 serves")));
     cluster.end().await;
@@ -397,6 +399,38 @@ async fn a_new_group_is_restored_only_once_no_node_may_have_the_history_that_too
         cluster[member].discard(ID).await.unwrap();
     }
     in_time(cluster[1].restore_group(new, nodes(&[1]), backup("b"))).await.unwrap();
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_that_has_met_a_conflict_meets_it_again() {
+    let mut cluster = Cluster::new(2, 1).await;
+    cluster.read(2, 1).await;
+    cluster.stop(2).await;
+    cluster.wipe(1).await;
+    in_time(cluster[1].restore_group(ID, nodes(&[1]), backup("saved"))).await.unwrap();
+    cluster.start(2).await;
+    cluster[2].placements().await;
+    until(async || (cluster[1].recover().await.is_err()).then_some(())).await;
+    for _ in 0..2 {
+        let drained = in_time(cluster[1].drain(node(2), nodes(&[1]))).await;
+        assert_eq!(drained, Err(OperationError::Conflict(vec![ID])));
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_deletion_of_a_recovered_group_does_not_stop_the_group_that_was_split_from_it() {
+    let (mut cluster, new) = (Cluster::new(2, 1).await, GroupId::new(9));
+    cluster.write(1, 1, "ab").await;
+    cluster.read(2, 1).await;
+    cluster.stop(2).await;
+    in_time(cluster[1].recover().without([node(2)])).await.unwrap();
+    in_time(cluster[1].split(ID, new, "b")).await.unwrap();
+    cluster.start(2).await;
+    in_time(cluster[1].delete_group(ID)).await.unwrap();
+    in_time(cluster[1].recover()).await.unwrap();
+    assert_eq!(cluster.read(1, 9).await, "b");
     cluster.end().await;
 }
 

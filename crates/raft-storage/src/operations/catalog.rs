@@ -13,7 +13,7 @@ use raft_core::{EntryId, GroupId, History, HistoryId, Membership, NodeId};
 
 use crate::{FIRST, Split};
 
-/// Stands for the first history of a group, in a restore that has found no replica of it.
+/// Stands for the first history of a group, in an operation that has found no replica of it.
 pub(super) const FIRST_HISTORY: HistoryId = HistoryId::new(0);
 
 /// Something that has happened in the cluster.
@@ -111,7 +111,7 @@ pub enum Standing {
     Orphan {
         old: GroupId,
     },
-    /// It stems from the recovery of a history that had ended on other nodes.
+    /// Its group has ended on other nodes, which did not know this history.
     Revived,
     Ended {
         keeps_copy: bool,
@@ -134,7 +134,9 @@ impl Standing {
                 "it was split from group {old}, which was restored or recovered since and may \
                  serve the same keys: {keep}"
             ),
-            Self::Revived => format!("it was recovered, and deleted on other nodes: {keep}"),
+            Self::Revived => {
+                format!("it stems from a group that was deleted without knowledge of it: {keep}")
+            }
             Self::Ended { .. } => "its group has ended".to_owned(),
         })
     }
@@ -352,11 +354,12 @@ impl Catalog {
             line.extend(it.continues.then_some(it.old));
             own.push(it);
         }
-        // An operation may not have known the history of a split. Version 0.2 records none.
+        // An operation may not have known the history of a split. Version 0.2 records none, and a
+        // recovery adds no doubt to the history that it continues.
         let is_recorded = |it: HistoryId| self.of(group).contains(&GroupFact::Begun(it));
         let is_unknown = |split: &SplitFact| {
             let is_named = own.iter().flat_map(|it| &it.parts).any(|it| it.0 == split.new);
-            let mut both = history.into_iter().chain(split.history);
+            let mut both = line[line.len() - 1].into_iter().chain(split.history);
             !is_named && !line.contains(&split.history) && both.any(is_recorded)
         };
         let splits = self.splits(group).into_iter();
@@ -374,15 +377,18 @@ impl Catalog {
     /// Whether a group has ended, and no known history of it goes on.
     pub fn has_ended(&self, group: GroupId) -> bool {
         self.of(group).iter().any(|it| matches!(it, GroupFact::Ended { .. }))
-            && self.later_histories(group).next().is_none()
+            && self.later_histories(group).all(|it| it.1 != Standing::Current)
     }
 
-    /// The histories of a group that have replaced others, and that may run.
-    pub(super) fn later_histories(&self, group: GroupId) -> impl Iterator<Item = HistoryId> {
+    /// The histories of a group that have replaced others.
+    pub(super) fn later_histories(
+        &self,
+        group: GroupId,
+    ) -> impl Iterator<Item = (HistoryId, Standing)> {
         let facts = self.of(group).iter();
         let begun =
             facts.filter_map(|it| if let GroupFact::Begun(it) = it { Some(*it) } else { None });
-        begun.filter(move |it| self.standing(group, Some(*it), EntryId::ZERO) == Standing::Current)
+        begun.map(move |it| (it, self.standing(group, Some(it), EntryId::ZERO)))
     }
 
     /// Whether the group of a split has begun and was deleted since, so that the split may end.
@@ -399,30 +405,39 @@ impl Catalog {
         }
         let history = membership.history().map(History::id);
         let standing = self.standing(group, history, last);
-        let mut all = self.replacements(group, true).chain(self.replacements(group, false));
-        let is_first = membership.history().is_none_or(|it| it.since().index <= FIRST.index)
-            && !all.any(|it| Some(it.by) == history);
-        match self.replacements(group, true).find(|it| it.old == Some(FIRST_HISTORY)) {
-            Some(it) if is_first && standing == Standing::Current => {
-                Standing::Replaced { by: it.by, has_more: true }
-            }
-            Some(_) | None => standing,
+        let is_first = membership.history().is_none_or(|it| it.since().index <= FIRST.index);
+        if !is_first || standing != Standing::Current {
+            return standing;
         }
+        // Nobody has seen the entries of this replica, so it stops and stays.
+        match self.standing(group, Some(FIRST_HISTORY), EntryId::ZERO) {
+            Standing::Replaced { by, .. } => Standing::Replaced { by, has_more: true },
+            Standing::Ended { .. } => Standing::Revived,
+            Standing::Current | Standing::Orphan { .. } | Standing::Revived => Standing::Current,
+        }
+    }
+
+    /// The replacement that began a history, the one that began the history which it continues,
+    /// and so on.
+    fn origins(
+        &self,
+        group: GroupId,
+        history: Option<HistoryId>,
+    ) -> impl Iterator<Item = &Replacement> {
+        let origin =
+            move |history| self.replacements(group, true).find(|it| Some(it.by) == history);
+        let before = move |it: &&Replacement| origin(it.old).filter(|_| it.continues);
+        std::iter::successors(origin(history), before).take(self.of(group).len())
     }
 
     /// Whether a history continues one that has ended after the entries of the survivor.
     fn is_revived(&self, group: GroupId, history: Option<HistoryId>) -> bool {
-        let origin = |history| {
-            self.replacements(group, true).find(|it| it.continues && Some(it.by) == history)
-        };
-        let has_ended = |origin: &Replacement| {
+        self.origins(group, history).filter(|it| it.continues).any(|origin| {
             self.of(group).iter().any(|it| {
                 let GroupFact::Ended { history, upto, .. } = it else { return false };
                 *history == origin.old && *upto > origin.upto
             })
-        };
-        let origins = std::iter::successors(origin(history), |it| origin(it.old));
-        origins.take(self.of(group).len()).any(has_ended)
+        })
     }
 
     pub(super) fn standing(
@@ -449,17 +464,16 @@ impl Catalog {
         }
         let (mut new, mut history, mut outlasted) = (group, history, Vec::<HistoryId>::new());
         for old in self.line_of(group).skip(1) {
-            let later = || self.replacements(new, true);
-            let is_later = later().any(|it| Some(it.by) == history);
+            let is_later = self.origins(new, history).next().is_some();
             let is_source =
                 |it: &&SplitFact| it.new == new && (is_later || history == Some(it.new_history));
             let Some(split) = self.splits(old).into_iter().find(is_source) else { break };
-            outlasted.extend(later().filter(|_| is_later).flat_map(|it| &it.outlasts));
-            let has_keys =
-                |it: &Replacement| it.may_have_part(split) && !outlasted.contains(&it.by);
+            outlasted.extend(self.origins(new, history).flat_map(|it| &it.outlasts));
+            let is_outlasted = |it: Option<HistoryId>| it.is_some_and(|it| outlasted.contains(&it));
+            let has_keys = |it: &Replacement| it.may_have_part(split) && !is_outlasted(Some(it.by));
             if self.replacements(old, true).any(has_keys) {
                 return Standing::Orphan { old };
-            } else if self.is_revived(old, split.history) {
+            } else if self.is_revived(old, split.history) && !is_outlasted(split.history) {
                 return Standing::Revived;
             }
             (new, history) = (old, split.history);
@@ -467,7 +481,8 @@ impl Catalog {
         Standing::Current
     }
 
-    /// The histories that may have got the keys of a group back, in those from which it was split.
+    /// The histories that may have got the keys of a group back, in those from which it was split,
+    /// or that should not have had them.
     pub(super) fn takers_of_keys(&self, group: GroupId) -> Vec<HistoryId> {
         let mut all = Vec::new();
         for (new, old) in self.line_of(group).zip(self.line_of(group).skip(1)) {
@@ -476,7 +491,12 @@ impl Catalog {
                 splits.iter().any(|split| split.new == new && it.may_have_part(split))
             };
             all.extend(self.replacements(old, true).filter(has_keys).map(|it| it.by));
+            let sources = splits.iter().filter(|it| it.new == new).map(|it| it.history);
+            all.extend(sources.filter(|it| self.is_revived(old, *it)).flatten());
         }
         all
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,6 +13,7 @@ use super::recovery::{highest, resume, stop_all};
 use super::{
     ALL, Catalog, Fact, GroupFact, Place, Planner, Replacement, SplitFact, Standing, Survive, Task,
 };
+use crate::FIRST;
 
 const TERM_GAP_MAX: u64 = 10_000;
 
@@ -96,7 +97,8 @@ impl Beginning {
         // A state on disk that was away may hold any entry of the old history. With a random term,
         // the new one has no entry of that id.
         let term = Term::new(used.term.max(self.above.term).get() + 1 + random % TERM_GAP_MAX);
-        let first = EntryId::new(term, used.index.max(self.above.index).next());
+        // Only the first history of a group begins with the first entry.
+        let first = EntryId::new(term, used.index.max(self.above.index).max(FIRST.index).next());
         let learners =
             self.members.iter().filter(|(node, it)| **node != me.node && it.1 != Promotion::Manual);
         let promotions = learners.map(|(node, (_, promotion))| (*node, *promotion)).collect();
@@ -138,7 +140,7 @@ impl Planner<'_> {
         // Their nodes were named as lost. If they return, they stop and keep their entries.
         replaces.extend(self.survey.unseen_histories(id).map(|it| (Some(it), EntryId::ZERO)));
         // The first history may be on nodes that were named as lost, and only they know its id.
-        if replaces.is_empty() {
+        if replaces.keys().all(Option::is_none) {
             replaces.insert(Some(FIRST_HISTORY), EntryId::ZERO);
         }
         let member =
@@ -171,13 +173,14 @@ impl Planner<'_> {
             let splits = catalog.splits(old);
             let Some(own) = splits.iter().find(|it| it.new == new) else { break };
             let tells = |group, new| !catalog.of(group).contains(&GroupFact::Repeatable(new));
+            let regained = catalog.regained_parts(old, own.history);
             let is_bound = |it: &&&SplitFact| {
                 if it.new == new {
                     return new == id && tells(id, id);
                 }
-                // The groups of other histories may have had the same keys.
-                let is_earlier = it.history == own.history && it.id < own.id;
-                tells(old, it.new) && (is_earlier || self.survey.has_keys_of(it.new))
+                // The group may have its keys from a history that had got this part back.
+                tells(old, it.new)
+                    && (!regained.contains(&it.new) || self.survey.has_keys_of(it.new))
             };
             bounds.extend(splits.iter().filter(is_bound).map(|it| ((*it).clone(), true)));
         }
@@ -242,8 +245,15 @@ impl Planner<'_> {
             upto: EntryId::new(Term::new(u64::MAX), ALL),
             keeps_copy: self.keeps_copies,
         };
-        let histories = known.map(|(_, it)| it.history()).chain(unseen);
-        Ok(histories.map(|it| Fact::Group(id, ended(it))).collect())
+        // A replaced history has ended already, and its successor is no revival.
+        let is_replaced =
+            |node| matches!(group.retired.get(node), Some((_, Standing::Replaced { .. })));
+        let current = known.filter(|(node, _)| !is_replaced(*node));
+        let mut histories: Vec<_> = current.map(|(_, it)| it.history()).chain(unseen).collect();
+        if !histories.is_empty() && histories.iter().all(Option::is_none) {
+            histories.push(Some(FIRST_HISTORY));
+        }
+        Ok(histories.into_iter().map(|it| Fact::Group(id, ended(it))).collect())
     }
 
     /// Discards the replicas of a group whose end is recorded.

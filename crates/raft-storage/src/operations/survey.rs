@@ -167,11 +167,14 @@ impl Survey {
         self.catalog.family(id).iter().any(|id| self.groups.get(id).is_some_and(Group::has_data))
     }
 
-    /// The histories of a group that may run, and that only the catalog shows.
+    /// The histories of a group that nothing has replaced or ended, and that only the catalog shows.
     pub fn unseen_histories(&self, id: GroupId) -> impl Iterator<Item = HistoryId> {
         let replicas = self.groups.get(&id).into_iter().flat_map(Group::all);
         let is_seen = move |history| replicas.clone().any(|(_, it)| it.history() == Some(history));
-        self.catalog.later_histories(id).filter(move |it| !is_seen(*it))
+        let open = self.catalog.later_histories(id).filter(|(_, standing)| {
+            !matches!(standing, Standing::Replaced { .. } | Standing::Ended { .. })
+        });
+        open.map(|it| it.0).filter(move |it| !is_seen(*it))
     }
 
     /// Whether the catalog tells of a group that may run on nodes which no replica at hand names.

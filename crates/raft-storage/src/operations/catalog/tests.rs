@@ -1,0 +1,42 @@
+//! What the facts of a catalog say of histories that no operation has seen.
+
+use raft_core::Member;
+
+use super::*;
+
+const OLD: GroupId = GroupId::new(1);
+const NEW: GroupId = GroupId::new(2);
+
+/// The facts of a restore. Only the old group has a part, and only the new one outlasts others.
+fn restore(group: GroupId, [old, by]: [u128; 2], has_part: bool, outlasts: &[u128]) -> [Fact; 2] {
+    let (old, by) = (Some(HistoryId::new(old)), HistoryId::new(by));
+    let parts = Vec::from_iter((group == OLD).then_some((NEW, has_part)));
+    let outlasts = outlasts.iter().copied().map(HistoryId::new).collect();
+    let it = Replacement { old, by, upto: FIRST, continues: false, parts, outlasts };
+    [GroupFact::Replaces(Box::new(it)), GroupFact::Begun(by)].map(|it| Fact::Group(group, it))
+}
+
+#[test]
+fn the_restore_of_a_new_group_lets_no_earlier_orphan_of_it_run_again() {
+    let (history, new_history) = (Some(HistoryId::new(10)), HistoryId::new(20));
+    let split = SplitFact { history, id: FIRST, new: NEW, new_history, at: Bytes::new() };
+    let mut catalog = Catalog::default();
+    catalog.learn([Fact::Group(OLD, GroupFact::Split(Box::new(split)))]);
+    catalog.learn(restore(NEW, [20, 21], false, &[]));
+    catalog.learn(restore(OLD, [10, 11], true, &[]));
+    catalog.learn(restore(OLD, [11, 12], false, &[]));
+    catalog.learn(restore(NEW, [0, 22], false, &[11]));
+    let standings = [21, 22].map(|it| catalog.standing(NEW, Some(HistoryId::new(it)), FIRST));
+    assert_eq!(standings, [Standing::Orphan { old: OLD }, Standing::Current]);
+}
+
+#[test]
+fn a_first_history_that_a_deletion_has_not_seen_stops_and_keeps_its_entries() {
+    let member = Member { address: Bytes::new(), incarnation: None };
+    let members = Membership::bootstrap([(NodeId::new(1).unwrap(), member)].into());
+    let first = members.brought_by(FIRST).restored_from(HistoryId::new(10), FIRST);
+    let ended = GroupFact::Ended { history: Some(FIRST_HISTORY), upto: FIRST, keeps_copy: true };
+    let mut catalog = Catalog::default();
+    catalog.learn([Fact::Group(OLD, ended)]);
+    assert_eq!(catalog.standing_of(OLD, &first, FIRST), Standing::Revived);
+}
