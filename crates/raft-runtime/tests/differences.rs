@@ -12,6 +12,7 @@ use raft_runtime::{
     Builder, FileStorage, Index, Loopback, MemoryStorage, NodeId, Outcome, Raft, RaftConfig,
     Replicated, SessionTag, State, Trouble, TypedStateMachine, WriteError, bootstrap,
 };
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// Counters, and a step that each command adds, which a test can make unequal.
@@ -256,6 +257,42 @@ async fn a_member_whose_disk_does_not_know_the_types_of_its_leader_reports_them(
     }
     third.raft().shutdown().await;
     end(&nodes).await;
+}
+
+/// The releases before and after that of [`Counters`], with a second command.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Longer<C>(HashMap<u8, u64>, #[serde(skip)] C);
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Second<T> {
+    Add(u8),
+    Other(T),
+}
+
+impl<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> State
+    for Longer<T>
+{
+    type Command = Second<T>;
+    type Answer = ();
+
+    fn apply(&mut self, _: Second<T>) {}
+}
+
+#[tokio::test]
+async fn a_new_node_is_compared_with_a_variant_that_only_the_log_of_the_leader_has() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let start = || on_disk(&network, config(1, 1), directory.path());
+    let first = start().replicate(Longer::<u8>::default()).unwrap();
+    first.propose(Second::Add(1)).await.unwrap();
+    first.raft().shutdown().await;
+    let first = start().replicate(Counters::default()).unwrap();
+    let new = builder(&network, RaftConfig::join(2)).replicate(Longer::<bool>::default()).unwrap();
+    first.raft().add_member(new.raft().id(), "n2").await.unwrap();
+    tokio::select! {
+        stopped = new.raft().stopped() => assert!(stopped.is_err()),
+        Ok(()) = new.read(Linearizable, |_| ()) => panic!("the node serves"),
+    }
+    end(&[first]).await;
 }
 
 #[tokio::test]

@@ -131,7 +131,6 @@ impl Running {
         let members = self.shared.status.borrow().membership.clone();
         let seen = members.members().keys().map(|it| announced.get(it).copied().unwrap_or(0)).min();
         let is_member = members.members().contains_key(&self.id);
-        let types = self.types.filter(|_| with_types).map(|it| (it.describe)());
         let catalog = self.knowledge.catalog.lock();
         let backups =
             catalog.of(self.group).iter().filter(|it| matches!(it, GroupFact::Backup { .. }));
@@ -141,7 +140,7 @@ impl Running {
             has_snapshot: with_types && !self.metrics.snapshots.list_of(self.group).is_empty(),
             has_other_types: self.knowledge.types.lock().len() > 1,
             fingerprints: self.shared.health.fingerprints.lock().clone(),
-            types: types.unwrap_or_default().into(),
+            types: if with_types { self.stored_types.clone() } else { Bytes::new() },
             facts: catalog
                 .programs()
                 .chain(backups.map(|it| Fact::Group(self.group, it.clone())))

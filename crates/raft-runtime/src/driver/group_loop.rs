@@ -299,6 +299,7 @@ impl GroupLoop {
             Input::Captured(captured) => self.node.handle_captured(now, *captured),
             Input::Unreadable(reason) => self.watch.unreadable = Some(reason),
             Input::Met(peer, likeness) => self.met(now, peer, likeness)?,
+            Input::MetLeader(peer, likeness) => self.met_leader(peer, likeness),
             Input::Compared(trouble) => self.note_comparison(trouble),
             Input::Fetched(fetched) => {
                 self.node.handle_fetched(now, *fetched);

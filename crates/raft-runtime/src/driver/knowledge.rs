@@ -4,6 +4,7 @@ use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 
+use bytes::Bytes;
 use raft_core::{GroupId, NodeId, Restored};
 use raft_storage::Storage;
 use raft_storage::operations::{Catalog, Fact};
@@ -19,8 +20,8 @@ pub(crate) struct Knowledge {
     /// The digest of the catalog on the disk. The lock is held during a write.
     saved: Mutex<u64>,
     pub(crate) disk: OnceLock<Weak<Disk>>,
-    /// The states of the groups that this process has started; `None` for those without types.
-    pub(crate) types: Mutex<BTreeSet<Option<TypeId>>>,
+    /// The types of the groups that this process has started; empty for those without types.
+    pub(crate) types: Mutex<BTreeSet<Bytes>>,
     /// A task holds the inner lock while it asks, so that a thousand groups ask once.
     peers: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<PeerProgram>>>>,
 }
@@ -29,12 +30,15 @@ pub(crate) struct Knowledge {
 #[derive(Debug)]
 pub(crate) struct Types {
     pub(crate) id: fn() -> TypeId,
-    /// Rejects stored data of other types.
-    pub(crate) compare_stored: fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>,
-    pub(crate) describe: fn() -> Vec<u8>,
+    pub(crate) compare_stored: CompareStored,
     /// What this program would misread of a peer with that description, with or without its state.
     pub(crate) difference: fn(&[u8], bool) -> Option<String>,
 }
+
+/// Rejects stored data of other types. Describes those of the data, which may have variants that
+/// the program has given up.
+pub(crate) type CompareStored =
+    fn(&mut dyn Storage, GroupId, &Restored) -> Result<Vec<u8>, StartError>;
 
 /// What is known of the process that runs on a peer.
 #[derive(Debug, Default)]
@@ -81,6 +85,14 @@ impl Knowledge {
         if let Err(error @ StartError::Storage(_)) = self.save() {
             tracing::warn!(%error, "cannot store the catalog");
         }
+    }
+
+    /// Notes the types of a group, and returns the copy that all groups with them share.
+    pub(crate) fn share_types(&self, types: Bytes) -> Bytes {
+        let mut all = self.types.lock();
+        let shared = all.get(&types).cloned().unwrap_or(types);
+        all.insert(shared.clone());
+        shared
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Arc<tokio::sync::Mutex<PeerProgram>> {

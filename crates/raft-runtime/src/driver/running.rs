@@ -30,6 +30,8 @@ pub(crate) struct Running {
     pub(crate) copies: Arc<Copies>,
     pub(crate) knowledge: Arc<Knowledge>,
     pub(crate) types: Option<&'static Types>,
+    /// The description of the types of its data.
+    pub(crate) stored_types: bytes::Bytes,
     pub(crate) allows_downgrade: bool,
 }
 

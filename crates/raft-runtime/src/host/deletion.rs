@@ -1,7 +1,7 @@
 //! Deletes a replica: its log, its snapshots and its database, after a copy if that is wanted.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 
 use raft_core::{
     ChangeError as ChangeRefusal, EntryId, GroupId, HistoryId, Membership, NodeId, Restored,
@@ -30,6 +30,15 @@ pub(crate) struct OwnData {
     pub(crate) open: Box<dyn Fn() -> Applier + Send + Sync>,
     /// The replica and each view of its state hold a sender.
     pub(crate) users: Mutex<Receiver<()>>,
+    /// That of the replica before a restart, if a read of it was still running.
+    pub(crate) earlier: Option<Arc<Self>>,
+}
+
+impl OwnData {
+    pub(super) fn is_used(&self) -> bool {
+        self.users.lock().try_recv() == Err(TryRecvError::Empty)
+            || self.earlier.as_ref().is_some_and(|it| it.is_used())
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -206,8 +215,10 @@ impl GroupHost {
     ) -> Result<(), StartError> {
         let Some(database) = self.inner.databases.lock().get(&id).cloned() else { return Ok(()) };
         let pause = self.inner.settings.config.heartbeat_interval;
-        while database.users.lock().recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-            self.check_running().map_err(|_| StartError::Stopped)?;
+        for it in std::iter::successors(Some(&database), |it| it.earlier.as_ref()) {
+            while it.users.lock().recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                self.check_running().map_err(|_| StartError::Stopped)?;
+            }
         }
         let mut applier = (database.open)();
         if keeps_copy {

@@ -74,7 +74,11 @@ impl GroupBuilder {
     pub(super) fn start_in(self, queue: GroupQueue) -> Result<(Raft, Option<Typed>), StartError> {
         self.refusal.map_or(Ok(()), Err)?;
         let Self { host, id, applier: state, types, application_version, .. } = self;
-        host.inner.databases.lock().extend(self.database.map(|it| (id, Arc::new(it))));
+        if let Some(database) = self.database {
+            let mut all = host.inner.databases.lock();
+            let earlier = all.remove(&id).filter(|it| it.is_used());
+            all.insert(id, Arc::new(OwnData { earlier, ..database }));
+        }
         let (resources, _entered) = (&host.inner.resources, queue.span.clone().entered());
         let state = state.ok_or(StartError::Missing("state machine"))?;
         let log = host.with_storage(move |storage| read_log(storage, id, types))??;

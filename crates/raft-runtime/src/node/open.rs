@@ -25,6 +25,7 @@ pub(crate) struct StoredLog {
     pub(crate) restored: Restored,
     /// Whether the storage verifies the checksums of payloads, so that the applier need not.
     is_verified: bool,
+    types: Vec<u8>,
 }
 
 /// Identifies the storage, and opens its snapshots.
@@ -53,16 +54,15 @@ pub(crate) fn read_log(
         let count = restored.holes.len();
         tracing::warn!(%group, count, first = %first.id, "log entries are damaged on this disk");
     }
-    if let Some(types) = types {
-        (types.compare_stored)(storage, group, &restored)?;
-    }
-    Ok(StoredLog { group, restored, is_verified: storage.verifies_payloads() })
+    let types =
+        types.map_or(Ok(Vec::new()), |it| (it.compare_stored)(storage, group, &restored))?;
+    Ok(StoredLog { group, restored, is_verified: storage.verifies_payloads(), types })
 }
 
 /// Restores the state machine of a group, and creates its `RaftNode`.
 pub(crate) fn recover(
     opened: &Opened,
-    StoredLog { group, restored, is_verified }: StoredLog,
+    StoredLog { group, restored, is_verified, types }: StoredLog,
     state: NewApplier,
     config: &RaftConfig,
 ) -> Result<Recovered, StartError> {
@@ -80,7 +80,7 @@ pub(crate) fn recover(
     let now = opened.clock.now();
     let node = RaftNode::new(config, opened.identity.peer.incarnation, restored, now)
         .map_err(StartError::Config)?;
-    Ok(Recovered { applier, node, first_fingerprint })
+    Ok(Recovered { applier, node, first_fingerprint, types })
 }
 
 /// Restores the state machine from the newest snapshot of the log, unless it is already newer.

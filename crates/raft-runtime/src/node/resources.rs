@@ -58,6 +58,8 @@ pub(crate) struct Recovered {
     pub(crate) node: RaftNode,
     /// The fingerprint of the backup, if the log has no later snapshot.
     pub(crate) first_fingerprint: Option<u64>,
+    /// The description of the types of its data.
+    pub(crate) types: Vec<u8>,
 }
 
 /// What the groups of a node share.
@@ -132,7 +134,7 @@ impl Resources {
     pub(crate) fn group(
         &self,
         group: GroupQueue,
-        Recovered { applier, mut node, first_fingerprint }: Recovered,
+        Recovered { applier, mut node, first_fingerprint, types }: Recovered,
         settings: &GroupSettings,
     ) -> (Raft, Box<GroupLoop>, watch::Sender<Option<End>>) {
         let (id, inputs, span) = (group.id, Arc::clone(&group.inputs), group.span.clone());
@@ -144,7 +146,7 @@ impl Resources {
         let newcomer = Newcomer::new(&node, settings.types.is_some(), first_fingerprint);
         let watch = Watch::new(&applier, settings.operation_timeout, newcomer);
         let (ended_sender, ended) = watch::channel(None);
-        let running = Arc::new(self.running(&group, &shared, ended, settings));
+        let running = Arc::new(self.running(&group, &shared, ended, settings, types));
         let application = Application::new(
             applier,
             group,
@@ -201,8 +203,8 @@ impl Resources {
         shared: &Arc<Shared>,
         ended: watch::Receiver<Option<End>>,
         settings: &GroupSettings,
+        stored_types: Vec<u8>,
     ) -> Running {
-        self.registry.knowledge.types.lock().insert(settings.types.map(|it| (it.id)()));
         Running {
             id: settings.config.node_id(),
             group: group.id,
@@ -215,6 +217,7 @@ impl Resources {
             copies: Arc::clone(&self.opened.copies),
             knowledge: Arc::clone(&self.registry.knowledge),
             types: settings.types,
+            stored_types: self.registry.knowledge.share_types(stored_types.into()),
             allows_downgrade: settings.config.allows_downgrade(),
         }
     }

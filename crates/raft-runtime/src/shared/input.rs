@@ -45,6 +45,8 @@ pub(crate) enum Input {
     Unreadable(String),
     /// What a newcomer has found out about a peer.
     Met(NodeId, Likeness),
+    /// What a member has found out about a leader whose entries it takes in any case.
+    MetLeader(NodeId, Likeness),
     /// The leader has the same fingerprint, or with a trouble another one.
     Compared(Option<Box<Trouble>>),
     Fetched(Box<Fetched>),

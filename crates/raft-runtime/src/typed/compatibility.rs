@@ -13,16 +13,14 @@ use raft_storage::{FIRST, Storage};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::driver::knowledge::Types;
+use crate::driver::knowledge::{CompareStored, Types};
 use crate::error::StartError;
 use crate::lock::Mutex;
 use crate::typed::schema::Shape;
 use crate::typed::state::State;
 
 /// The types of a state, for a node that compares its disk with them in this way.
-pub(crate) const fn types_of<S: State>(
-    compare_stored: fn(&mut dyn Storage, GroupId, &Restored) -> Result<(), StartError>,
-) -> Types {
+pub(crate) const fn types_of<S: State>(compare_stored: CompareStored) -> Types {
     let difference = |theirs: &[u8], has_snapshot: bool| {
         let mut theirs = decode::<Shape>(theirs)?;
         if !has_snapshot {
@@ -30,12 +28,7 @@ pub(crate) const fn types_of<S: State>(
         }
         theirs.difference_of_peers(&Shape::of::<S>().0)
     };
-    Types {
-        id: TypeId::of::<S>,
-        compare_stored,
-        describe: || encode(&Shape::of::<S>().0),
-        difference,
-    }
+    Types { id: TypeId::of::<S>, compare_stored, difference }
 }
 
 /// Compares the types of this program with the stored description of the types that the log and the
@@ -44,7 +37,7 @@ pub(crate) fn compare_types<S: State>(
     storage: &mut dyn Storage,
     _group: GroupId,
     restored: &Restored,
-) -> Result<(), StartError> {
+) -> Result<Vec<u8>, StartError> {
     let program = shape_with_warning::<S>();
     let stored = storage.types().map_err(StartError::Storage)?;
     // A description that cannot be decoded was written by a later version.
@@ -53,16 +46,17 @@ pub(crate) fn compare_types<S: State>(
         || restored.hard_state.commit.get() > 0
         || restored.last.index.get() > restored.terms.len() as u64;
     let known = match stored.as_deref().map(decode::<Shape>) {
-        Some(None) => return Ok(()),
+        Some(None) => return Ok(encode(&program)),
         Some(Some(stored)) if has_data => stored,
         Some(Some(_)) | None => Shape::default(),
     };
     let mut known = readable(known, restored, &program)?;
     known.learn(&program);
-    if stored != Some(encode(&known)) {
-        storage.set_types(&encode(&known)).map_err(StartError::Storage)?;
+    let known = encode(&known);
+    if stored.as_ref() != Some(&known) {
+        storage.set_types(&known).map_err(StartError::Storage)?;
     }
-    Ok(())
+    Ok(known)
 }
 
 /// The types of a program. One that cannot be read only gets a warning, once for each type, because
@@ -146,13 +140,14 @@ pub(crate) fn compare_group_types<S: State>(
     storage: &mut dyn Storage,
     group: GroupId,
     restored: &Restored,
-) -> Result<(), StartError> {
+) -> Result<Vec<u8>, StartError> {
     let program = shape_with_warning::<S>();
     // The backup with which a log begins was stored without its types.
     let is_backup = restored.snapshot.as_ref().is_some_and(|snapshot| {
         let since = snapshot.membership.history().map_or(FIRST, History::since);
         (snapshot.last_included, restored.last) == (since, since)
     });
+    let mut recorded = None;
     GroupTypes::update(storage, |types| {
         if let Some(known) =
             types.of(group).filter(|_| restored.last != EntryId::ZERO && !is_backup)
@@ -160,8 +155,10 @@ pub(crate) fn compare_group_types<S: State>(
             readable(known.clone(), restored, &program)?;
         }
         types.record(group, &program);
+        recorded = types.of(group).map(encode);
         Ok(())
-    })
+    })?;
+    Ok(recorded.unwrap_or_else(|| encode(&program)))
 }
 
 /// Records the types of many groups with one write, instead of one at the start of each. Groups

@@ -133,7 +133,7 @@ impl<D: Database> DatabaseStateMachine<D> {
         let (open, (user, users)) = (Arc::clone(&self.0.open), mpsc::channel());
         let machine = Self::of(Arc::clone(&open), user);
         let open = Box::new(move || Applier::new(Self::of(Arc::clone(&open), mpsc::channel().0)));
-        (machine, OwnData { open, users: Mutex::new(users) })
+        (machine, OwnData { open, users: Mutex::new(users), earlier: None })
     }
 
     /// A handle must not keep the database open after its replica has stopped.

@@ -166,7 +166,8 @@ impl Format {
                 return Err(format!(
                     "version {version} has stored a value of which this program, of version {}, \
                      would drop a part: run that version; to remove a field, raise \
-                     State::VERSION, and take a snapshot in the earlier program first",
+                     State::VERSION, and first await a snapshot and call compact_log in the \
+                     earlier program",
                     self.version
                 ));
             }

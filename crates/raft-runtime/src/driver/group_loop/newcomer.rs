@@ -29,6 +29,7 @@ pub(crate) struct Newcomer {
     backup: Option<u64>,
     /// The leader whose program was compared last.
     leader: Option<NodeId>,
+    other_leader: Option<Box<Trouble>>,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -45,7 +46,14 @@ impl Newcomer {
         let first = log.snapshot().and_then(|it| it.membership.history()).map(History::since);
         let origin = first.filter(|it| *it == log.base()).unwrap_or_default().index;
         (has_types || backup.is_some()).then(|| {
-            Box::new(Self { origin, met_at: origin, backup, leader: None, peers: BTreeMap::new() })
+            Box::new(Self {
+                origin,
+                met_at: origin,
+                backup,
+                leader: None,
+                other_leader: None,
+                peers: BTreeMap::new(),
+            })
         })
     }
 
@@ -56,10 +64,11 @@ impl Newcomer {
     }
 
     pub(super) fn troubles(&self) -> impl Iterator<Item = Trouble> {
-        self.peers.iter().filter_map(|(peer, it)| {
+        let refused = self.peers.iter().filter_map(|(peer, it)| {
             let Peer::Differs(reason) = it else { return None };
             Some(Trouble::OtherState { peer: *peer, reason: reason.clone() })
-        })
+        });
+        refused.chain(self.other_leader.as_deref().cloned())
     }
 }
 
@@ -78,7 +87,10 @@ impl GroupLoop {
             }
             if matches!(message.body, Body::AppendEntries(_)) && newcomer.leader != Some(from) {
                 newcomer.leader = Some(from);
-                tokio::spawn(Arc::clone(&self.running).report_difference(from));
+                let own = Arc::clone(&self.running);
+                tokio::spawn(async move {
+                    own.inputs.push(Input::MetLeader(from, own.meet(from, false).await))
+                });
             }
             return Some(message);
         }
@@ -102,6 +114,21 @@ impl GroupLoop {
             Some(Peer::Asked(..) | Peer::Same(_)) | None => return Some(message),
         }
         None
+    }
+
+    /// A member that has skipped a release has never compared its types with those of that one. It
+    /// only reports a difference, because an operator may know that both are encoded alike.
+    pub(super) fn met_leader(&mut self, peer: NodeId, likeness: Likeness) {
+        let Some(newcomer) = &mut self.watch.newcomer else { return };
+        let trouble = match likeness {
+            Likeness::Unknown => return,
+            Likeness::Same => None,
+            Likeness::Differs(reason) => Some(Box::new(Trouble::OtherState { peer, reason })),
+        };
+        if newcomer.other_leader != trouble {
+            newcomer.other_leader = trouble;
+            self.publish(true);
+        }
     }
 
     /// Records which backup the group has, for leaders that restart or join later.
@@ -172,14 +199,6 @@ impl Running {
                 .then_some(fingerprint != own)
         });
         verdicts.min().unwrap_or(false)
-    }
-
-    /// A member that has skipped a release has never compared its types with those of that one. It
-    /// only reports a difference, because an operator may know that both are encoded alike.
-    async fn report_difference(self: Arc<Self>, peer: NodeId) {
-        if let Likeness::Differs(reason) = self.meet(peer, false).await {
-            self.inputs.push(Input::Compared(Some(Box::new(Trouble::OtherState { peer, reason }))));
-        }
     }
 
     async fn meet(&self, node: NodeId, with_state: bool) -> Likeness {
