@@ -439,11 +439,6 @@ impl fmt::Display for StartError {
                     ),
                 }
             }
-            Self::HasPart { group, new } if group == new => write!(
-                f,
-                "the backup is from before the split that made group {group}: take out the keys \
-                 that the old group kept, or restore it under the id of that group"
-            ),
             Self::HasPart { group, new } => write!(
                 f,
                 "the backup of group {group} has the part that group {new} serves: take that part \

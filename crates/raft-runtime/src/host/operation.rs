@@ -381,7 +381,7 @@ impl Operation {
                 || catalog.source_of(id).is_some()
                 || survey.may_run_elsewhere(id)
         } else if let Goal::Delete(id, false) = self.goal {
-            survey.groups.contains_key(&id) && survey.unseen_histories(id).next().is_some()
+            survey.groups.contains_key(&id) && survey.may_run_elsewhere(id)
         } else {
             matches!(self.goal, Goal::Recover) && Planner::new(survey, places).would_replace()
         };
@@ -429,6 +429,9 @@ impl Operation {
                 task.map(|task| (*id, task)).into_iter().collect()
             }
             Goal::Delete(id, has_ended) => {
+                if !silent.is_empty() {
+                    return Ok([(*id, Task::Steps(Vec::new()))].into());
+                }
                 let is_silent = |node| !survey.answers(node) && !self.lost.contains(&node);
                 let task = self.host.plan_deletion(*id, has_ended, &planner, is_silent).await?;
                 return Ok(task.map(|task| (*id, task)).into_iter().collect());

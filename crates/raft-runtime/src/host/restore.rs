@@ -58,6 +58,12 @@ impl Backup {
                 );
                 return Err(OperationError::Failed { node: host.id(), reason });
             }
+            Err(StartError::HasPart { new, .. }) if new == id => {
+                Self::Failed(OperationError::Invalid(format!(
+                    "the backup is from before the split that made group {id}: take out the keys \
+                     that the old group kept, or restore it under the id of that group"
+                )))
+            }
             Err(error @ StartError::HasPart { .. }) => {
                 Self::Failed(OperationError::Invalid(error.to_string()))
             }

@@ -318,17 +318,21 @@ async fn a_split_that_has_happened_is_done_although_the_old_group_was_deleted_si
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_first_history_that_a_restore_has_not_seen_stops_when_it_returns() {
+async fn a_first_history_and_its_part_that_a_restore_has_not_seen_stop_when_they_return() {
     let mut cluster = Cluster::new(2, 0).await;
     in_time(cluster[2].create_groups([ID], nodes(&[1]))).await.unwrap();
     cluster.write(1, 1, "first").await;
+    cluster.stop(2).await;
+    in_time(cluster[1].split(ID, GroupId::new(9), "st")).await.unwrap();
     cluster.stop(1).await;
+    cluster.start(2).await;
     let restore = cluster[2].restore_group(ID, nodes(&[2]), backup("saved"));
     in_time(restore.without([node(1)])).await.unwrap();
     in_time(cluster[2].delete_group(ID)).await.unwrap();
     cluster.start(1).await;
-    assert_eq!(in_time(cluster[2].recover()).await, Err(OperationError::Conflict(vec![ID])));
-    until(async || (cluster[1].counts().stopped == 1).then_some(())).await;
+    let both = vec![ID, GroupId::new(9)];
+    assert_eq!(in_time(cluster[2].recover()).await, Err(OperationError::Conflict(both)));
+    until(async || (cluster[1].counts().stopped == 2).then_some(())).await;
     cluster.end().await;
 }
 
@@ -343,6 +347,16 @@ async fn a_group_that_was_recovered_after_its_last_member_left_stops_when_it_hea
         in_time(cluster[1].raft(ID).unwrap().remove_member(node(3))).await.unwrap();
         cluster[2].remove(ID).await.unwrap();
         cluster[1].remove(ID).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_that_was_recovered_after_its_successor_was_deleted_stops_when_it_hears_of_that() {
+    recover_without_news(async |cluster| {
+        let restore = cluster[1].restore_group(ID, nodes(&[1, 2]), backup("saved"));
+        in_time(restore.without([node(3)])).await.unwrap();
+        in_time(cluster[1].delete_group(ID)).await.unwrap();
     })
     .await;
 }
@@ -393,6 +407,7 @@ async fn a_new_group_is_restored_only_once_no_node_may_have_the_history_that_too
     cluster.stop(3).await;
     let restore = cluster[1].restore_group(new, nodes(&[1]), backup("b"));
     let refused = in_time(restore.without([node(2), node(3)])).await;
+    assert!(cluster[1].list().is_empty());
     assert_eq!(refused, Err(OperationError::Conflict(vec![new])));
     for member in [2, 3] {
         cluster.start(member).await;
@@ -431,6 +446,15 @@ async fn the_deletion_of_a_recovered_group_does_not_stop_the_group_that_was_spli
     in_time(cluster[1].delete_group(ID)).await.unwrap();
     in_time(cluster[1].recover()).await.unwrap();
     assert_eq!(cluster.read(1, 9).await, "b");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_the_last_replica_of_a_group_is_not_drained_although_that_was_replaced() {
+    let mut cluster = with_unseen_history().await;
+    cluster.start(4).await;
+    let drain = cluster[3].drain(node(3), nodes(&[4])).without([node(1), node(2)]);
+    assert_eq!(in_time(drain).await, Err(OperationError::Conflict(vec![ID])));
     cluster.end().await;
 }
 

@@ -11,10 +11,15 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
 use raft_core::{EntryId, GroupId, History, HistoryId, Membership, NodeId};
 
+use super::ALL;
 use crate::{FIRST, Split};
 
 /// Stands for the first history of a group, in an operation that has found no replica of it.
 pub(super) const FIRST_HISTORY: HistoryId = HistoryId::new(0);
+
+fn is_first_history(membership: &Membership) -> bool {
+    membership.history().is_none_or(|it| it.since().index <= FIRST.index)
+}
 
 /// Something that has happened in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,9 +86,9 @@ pub struct Replacement {
 impl Replacement {
     fn may_have_part(&self, split: &SplitFact) -> bool {
         let known = self.parts.iter().find(|(new, _)| *new == split.new);
-        known.map_or(split.history == self.old && (!self.continues || split.id > self.upto), |it| {
-            it.1
-        })
+        let is_old =
+            split.history == self.old || split.is_of_first && self.old == Some(FIRST_HISTORY);
+        known.map_or(is_old && (!self.continues || split.id > self.upto), |it| it.1)
     }
 }
 
@@ -91,6 +96,8 @@ impl Replacement {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitFact {
     pub history: Option<HistoryId>,
+    /// Whether that is the first history of its group.
+    pub is_of_first: bool,
     pub id: EntryId,
     pub new: GroupId,
     pub new_history: HistoryId,
@@ -158,10 +165,9 @@ impl Fact {
     pub fn of_split(old: GroupId, id: EntryId, split: &Split) -> Self {
         let history = split.membership.history().map(History::id);
         let (new, new_history, at) = (split.new, split.history, split.at.clone());
-        Self::Group(
-            old,
-            GroupFact::Split(Box::new(SplitFact { history, id, new, new_history, at })),
-        )
+        let is_of_first = is_first_history(&split.membership);
+        let split = SplitFact { history, is_of_first, id, new, new_history, at };
+        Self::Group(old, GroupFact::Split(Box::new(split)))
     }
 
     pub(super) fn checksum(&self) -> u64 {
@@ -269,6 +275,11 @@ impl Catalog {
     /// The nodes that were not drained, with their addresses.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &Bytes)> {
         self.nodes.iter().filter_map(|(node, (_, address))| Some((*node, address.as_ref()?)))
+    }
+
+    /// All nodes, also those that were drained.
+    pub(super) fn all_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.keys().copied()
     }
 
     pub fn has_node(&self, node: NodeId) -> bool {
@@ -405,8 +416,7 @@ impl Catalog {
         }
         let history = membership.history().map(History::id);
         let standing = self.standing(group, history, last);
-        let is_first = membership.history().is_none_or(|it| it.since().index <= FIRST.index);
-        if !is_first || standing != Standing::Current {
+        if !is_first_history(membership) || standing != Standing::Current {
             return standing;
         }
         // Nobody has seen the entries of this replica, so it stops and stays.
@@ -430,14 +440,44 @@ impl Catalog {
         std::iter::successors(origin(history), before).take(self.of(group).len())
     }
 
-    /// Whether a history continues one that has ended after the entries of the survivor.
+    /// Whether a history continues one that has ended after the entries of the survivor, or whose
+    /// other successor was deleted.
     fn is_revived(&self, group: GroupId, history: Option<HistoryId>) -> bool {
         self.origins(group, history).filter(|it| it.continues).any(|origin| {
-            self.of(group).iter().any(|it| {
-                let GroupFact::Ended { history, upto, .. } = it else { return false };
-                *history == origin.old && *upto > origin.upto
-            })
+            let deleted = self.deleted_line(group);
+            deleted.contains(&origin.old) && !deleted.contains(&history)
+                || self.ends(group).any(|(ended, upto)| ended == origin.old && upto > origin.upto)
         })
+    }
+
+    /// The histories of a group that have ended, each with its last entry.
+    fn ends(&self, group: GroupId) -> impl Iterator<Item = (Option<HistoryId>, EntryId)> {
+        self.of(group).iter().filter_map(|it| {
+            if let GroupFact::Ended { history, upto, .. } = it {
+                Some((*history, *upto))
+            } else {
+                None
+            }
+        })
+    }
+
+    /// The histories that `delete_group` has ended, which sets no last entry, and all before them.
+    fn deleted_line(&self, group: GroupId) -> BTreeSet<Option<HistoryId>> {
+        let mut open: Vec<_> =
+            self.ends(group).filter(|it| it.1.index == ALL).map(|it| it.0).collect();
+        let mut all: BTreeSet<_> = open.iter().copied().collect();
+        while let Some(history) = open.pop() {
+            let before = self.replacements(group, true).filter(|it| Some(it.by) == history);
+            open.extend(before.map(|it| it.old).filter(|it| all.insert(*it)));
+        }
+        all
+    }
+
+    /// Whether a history has taken the keys of a group, and no restore of the group knew that.
+    pub(super) fn has_new_taker(&self, group: GroupId) -> bool {
+        let is_outlasted =
+            |taker| self.replacements(group, true).any(|it| it.outlasts.contains(taker));
+        !self.takers_of_keys(group).iter().all(is_outlasted)
     }
 
     pub(super) fn standing(

@@ -152,8 +152,11 @@ impl<'a> Planner<'a> {
             Some(self.begin_move(group, node, *to))
         });
         // The directory of a drained node is deleted, and may have the only copy of these.
-        let is_needed = |it: &Group| it.retired.get(&node).is_some_and(|it| is_in_doubt(it.1));
-        for (id, _) in self.survey.groups.iter().filter(|it| is_needed(it.1)) {
+        let is_needed = |(id, group): &(&GroupId, &Group)| {
+            let is_last = group.membership.is_empty() && !self.survey.catalog.has_ended(**id);
+            group.retired.get(&node).is_some_and(|it| is_last || is_in_doubt(it.1))
+        };
+        for (id, _) in self.survey.groups.iter().filter(is_needed) {
             plan.entry(*id).or_insert(Task::Conflict);
         }
         plan

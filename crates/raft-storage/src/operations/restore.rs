@@ -146,15 +146,13 @@ impl Planner<'_> {
         let member =
             |(node, it): (&NodeId, &Place)| (*node, (it.address.clone(), Promotion::Automatic));
         let splits = catalog.splits(id);
-        let mut outlasts = catalog.takers_of_keys(id);
-        outlasts.retain(|_| !self.may_have_lost_keys(id));
         let beginning = Beginning {
             members: self.places.iter().map(member).collect(),
             above: highest(&group),
             replaces,
             continues: false,
             parts: splits.iter().map(|it| (it.new, false)).collect(),
-            outlasts,
+            outlasts: catalog.takers_of_keys(id),
             keeps_copy: self.keeps_copies,
         };
         let tells = |it: &&SplitFact| !catalog.of(id).contains(&GroupFact::Repeatable(it.new));
@@ -185,17 +183,6 @@ impl Planner<'_> {
             bounds.extend(splits.iter().filter(is_bound).map(|it| ((*it).clone(), true)));
         }
         bounds
-    }
-
-    /// Whether nodes that do not answer may have a history which has got the keys of a group back.
-    fn may_have_lost_keys(&self, id: GroupId) -> bool {
-        let (survey, catalog) = (self.survey, &self.survey.catalog);
-        let has_keys = |(new, old)| {
-            let mut unseen = survey.unseen_histories(old);
-            unseen.any(|it| catalog.regained_parts(old, Some(it)).contains(&new))
-        };
-        catalog.nodes().any(|it| !survey.answers(it.0))
-            && catalog.line_of(id).zip(catalog.line_of(id).skip(1)).any(has_keys)
     }
 
     /// The task of a restore that has begun this history.
@@ -259,7 +246,9 @@ impl Planner<'_> {
     /// Discards the replicas of a group whose end is recorded.
     pub fn delete(&self, id: GroupId) -> Option<Task> {
         let group = self.survey.groups.get(&id)?;
-        if !group.membership.is_empty() {
+        if !group.membership.is_empty()
+            || group.retired.values().any(|it| it.1 == Standing::Revived)
+        {
             return Some(Task::Conflict);
         }
         // A leader would start the replicas again.

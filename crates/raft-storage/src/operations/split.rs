@@ -4,6 +4,7 @@ use bytes::Bytes;
 use raft_core::{Checksum, GroupId, HistoryId, Membership, NodeId};
 
 use super::plan::unsettled;
+use super::survey::can_work;
 use super::{Catalog, GroupFact, Survey, Task};
 use crate::FIRST;
 
@@ -60,6 +61,9 @@ impl Cut {
             // A deletion may have met the split. Then only `recover` helps a part without a leader.
             return match survey.groups.get(new).filter(|it| self.has_begun(&it.membership)) {
                 Some(part) if part.leader.is_some() => Ok(SplitPlan::Done),
+                Some(part) if can_work(&part.replicas, part.history()) => {
+                    Ok(SplitPlan::Waits(Task::Waits(format!("group {new} has not begun"))))
+                }
                 Some(_) => Ok(SplitPlan::Waits(Task::Conflict)),
                 None => Err(format!("no node has the group {old}: name one of `GroupHost::list`")),
             };

@@ -168,7 +168,7 @@ impl Survey {
     }
 
     /// The histories of a group that nothing has replaced or ended, and that only the catalog shows.
-    pub fn unseen_histories(&self, id: GroupId) -> impl Iterator<Item = HistoryId> {
+    pub(super) fn unseen_histories(&self, id: GroupId) -> impl Iterator<Item = HistoryId> {
         let replicas = self.groups.get(&id).into_iter().flat_map(Group::all);
         let is_seen = move |history| replicas.clone().any(|(_, it)| it.history() == Some(history));
         let open = self.catalog.later_histories(id).filter(|(_, standing)| {
@@ -230,11 +230,16 @@ impl Survey {
         splits.iter().filter(is_twice).map(|it| it.new).collect()
     }
 
-    /// Whether the keys that this group got by a split are in another one now.
+    /// Whether the keys that this group got by a split are in another one now, or may be on a node
+    /// that does not answer.
     pub fn has_lost_keys(&self, id: GroupId) -> bool {
+        let is_in_doubt =
+            self.catalog.all_nodes().any(|it| !self.answers(it)) && self.catalog.has_new_taker(id);
         self.catalog.line_of(id).zip(self.catalog.line_of(id).skip(1)).any(|(new, old)| {
             let group = self.groups.get(&old).filter(|it| !it.membership.is_empty());
-            group.is_some_and(|it| self.catalog.regained_parts(old, it.history()).contains(&new))
+            let unseen = self.unseen_histories(old).filter(|_| is_in_doubt).map(Some);
+            let mut histories = group.map(Group::history).into_iter().chain(unseen);
+            histories.any(|it| self.catalog.regained_parts(old, it).contains(&new))
                 || self.split_twice(old, |it| it == new || self.has_keys_of(it)).contains(&new)
         })
     }

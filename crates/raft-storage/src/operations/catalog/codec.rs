@@ -94,6 +94,7 @@ impl GroupFact {
             Self::Split(it) => {
                 out.put_u8(5);
                 put_history(out, it.history);
+                out.put_u8(it.is_of_first.into());
                 put_id(out, it.id);
                 put_varint(out, it.new.get());
                 out.put_u128_le(it.new_history.get());
@@ -144,6 +145,7 @@ impl GroupFact {
             4 => Self::Begun(history(it)?),
             5 => Self::Split(Box::new(SplitFact {
                 history: take_history(it)?,
+                is_of_first: it.byte("first")? != 0,
                 id: take_id(it)?,
                 new: group(it)?,
                 new_history: history(it)?,

@@ -19,7 +19,14 @@ fn restore(group: GroupId, [old, by]: [u128; 2], has_part: bool, outlasts: &[u12
 #[test]
 fn the_restore_of_a_new_group_lets_no_earlier_orphan_of_it_run_again() {
     let (history, new_history) = (Some(HistoryId::new(10)), HistoryId::new(20));
-    let split = SplitFact { history, id: FIRST, new: NEW, new_history, at: Bytes::new() };
+    let split = SplitFact {
+        history,
+        is_of_first: true,
+        id: FIRST,
+        new: NEW,
+        new_history,
+        at: Bytes::new(),
+    };
     let mut catalog = Catalog::default();
     catalog.learn([Fact::Group(OLD, GroupFact::Split(Box::new(split)))]);
     catalog.learn(restore(NEW, [20, 21], false, &[]));

@@ -120,7 +120,7 @@ fn a_survivor_that_missed_a_split_of_a_lost_group_drops_no_later_part() {
     let (survivor, mut catalog) = (Replica { has_catalog: true, ..survivor }, Catalog::default());
     catalog.learn([(groups[1], 6), (groups[2], 7)].map(|(new, index)| {
         let (history, id, at) = (Some(OLD), entry(3, index), Bytes::new());
-        let split = SplitFact { history, id, new, new_history: NEW, at };
+        let split = SplitFact { history, is_of_first: true, id, new, new_history: NEW, at };
         Fact::Group(groups[0], GroupFact::Split(Box::new(split)))
     }));
     let is_conflict = |alive: GroupId| {
@@ -138,7 +138,14 @@ fn a_survivor_drops_no_part_of_which_a_lost_group_had_some_keys() {
     let (survivor, mut catalog) = (Replica { has_catalog: true, ..survivor }, Catalog::default());
     catalog.learn([(0, OLD), (1, NEW)].map(|(old, history)| {
         let (history, id, at) = (Some(history), entry(3, 6), Bytes::new());
-        let split = SplitFact { history, id, new: groups[old + 1], new_history: NEW, at };
+        let split = SplitFact {
+            history,
+            is_of_first: true,
+            id,
+            new: groups[old + 1],
+            new_history: NEW,
+            at,
+        };
         Fact::Group(groups[old], GroupFact::Split(Box::new(split)))
     }));
     let is_conflict = |alive: &[usize]| {
@@ -158,7 +165,7 @@ fn a_survivor_inside_of_a_split_does_not_begin_a_group_that_was_deleted_since() 
     let (disk, leader) = answers(me).swap_remove(5).unwrap();
     let leader = Replica { splits_to: Some(new), has_written: true, ..leader };
     let (history, id, at) = (Some(OLD), leader.last, Bytes::new());
-    let split = SplitFact { history, id, new, new_history: NEW, at };
+    let split = SplitFact { history, is_of_first: true, id, new, new_history: NEW, at };
     let ended = GroupFact::Ended { history: Some(NEW), upto: SINCE, keeps_copy: true };
     let mut catalog = Catalog::default();
     let facts = [Fact::Group(old, GroupFact::Split(Box::new(split))), Fact::Group(new, ended)];
