@@ -1,7 +1,7 @@
 //! The rolling upgrade from each released version, with real members of both.
 //!
 //! A released version is built once from its commit, and kept as `target/upgrade/raftd-VERSION`.
-//! The test itself is `testing/e2e/src/bin/upgrade.rs`.
+//! The tests themselves are `upgrade.rs` and `upgrade_hosts.rs` in `testing/e2e/src/bin`.
 
 use std::error::Error;
 use std::fs;
@@ -19,14 +19,30 @@ pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     // targets, cargo selects the features of `cargo test` and shares its build.
     let mut build = cargo();
     build.args(["build", "--locked", "--workspace", "--test", "e2e", "--bin", "upgrade"]);
-    build.args(["--bin", "raftd"]);
+    build.args(["--bin", "raftd", "--bin", "upgrade-host", "--bin", "upgrade-hosts"]);
     succeed(build.arg("--target-dir").arg(&target).current_dir(root))?;
     for release in RELEASES {
         let old = released_raftd(root, release)?;
         println!("== upgrade from {}", release.version);
         succeed(Command::new(target.join("debug/upgrade")).arg(old).arg(&new))?;
     }
+    // The hosts of version 0.1 have no operations.
+    for release in RELEASES.into_iter().filter(|it| !it.version.starts_with("0.1.")) {
+        let hosts = [released_host(root, release)?, target.join("debug/upgrade-host")];
+        println!("== upgrade of hosts from {}", release.version);
+        succeed(Command::new(target.join("debug/upgrade-hosts")).args(hosts))?;
+    }
     Ok(())
+}
+
+/// Compiles the present program of a host against a released library, as one of its examples.
+fn released_host(root: &Path, release: Release) -> Result<PathBuf, Box<dyn Error>> {
+    let (source, target) = (release.sources(root)?, root.join("target/upgrade"));
+    fs::copy(root.join("testing/e2e/src/bin/upgrade_host.rs"), source.join("examples/shards.rs"))?;
+    let mut build = cargo();
+    build.args(["build", "--locked", "--package", "raft-examples", "--example", "shards"]);
+    succeed(build.arg("--target-dir").arg(&target).current_dir(source))?;
+    Ok(target.join("debug/examples/shards"))
 }
 
 fn released_raftd(root: &Path, release: Release) -> Result<PathBuf, Box<dyn Error>> {
