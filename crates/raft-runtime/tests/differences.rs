@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use raft_runtime::Consistency::Linearizable;
 use raft_runtime::{
-    Builder, FileStorage, Index, Loopback, MemoryStorage, NodeId, Outcome, Raft, RaftConfig,
-    Replicated, SessionTag, State, Trouble, TypedStateMachine, WriteError, bootstrap,
+    Builder, ClusterId, FileStorage, Index, Loopback, MemoryStorage, NodeId, Outcome, Raft,
+    RaftConfig, Replicated, SessionTag, StartError, State, Term, Trouble, TypedStateMachine,
+    WriteError, bootstrap, force_new_cluster,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -293,6 +294,22 @@ async fn a_new_node_is_compared_with_a_variant_that_only_the_log_of_the_leader_h
         Ok(()) = new.read(Linearizable, |_| ()) => panic!("the node serves"),
     }
     end(&[first]).await;
+}
+
+#[tokio::test]
+async fn a_new_cluster_from_a_survivor_keeps_the_types_of_its_data() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let old =
+        on_disk(&network, config(1, 1), directory.path()).replicate(Counters::default()).unwrap();
+    old.propose(Command::Add(1)).await.unwrap();
+    end(&[old]).await;
+    let [mut source, mut target] =
+        ["n1", "new"].map(|it| FileStorage::open(directory.path().join(it)).unwrap());
+    let mut config = config(1, 1);
+    config.cluster = ClusterId::new(7);
+    force_new_cluster(&mut source, &mut target, config.cluster, Term::new(9)).unwrap();
+    let started = builder(&network, config).storage(target).replicate(Reordered::default());
+    assert!(matches!(started, Err(StartError::Types(_))));
 }
 
 #[tokio::test]

@@ -116,6 +116,9 @@ pub fn force_new_cluster(
     let member = Member { incarnation: Some(identity.peer.incarnation), ..member.clone() };
     let alone = Membership::bootstrap([(own, member)].into());
     target.initialize(identity).map_err(ForceNewClusterError::Target)?;
+    if let Some(types) = source.types().map_err(ForceNewClusterError::Source)? {
+        target.set_types(&types).map_err(ForceNewClusterError::Target)?;
+    }
     let snapshot = restored.snapshot.as_ref();
     let base = match snapshot {
         Some(snapshot) => Base::Installed(copy_snapshot(source, target, snapshot, &alone)?),

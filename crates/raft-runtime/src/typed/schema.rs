@@ -294,6 +294,19 @@ mod tests {
         assert!(kind("command::Name.parts[]::Branch.1").is_some(), "{shape:#?}");
     }
 
+    #[test]
+    fn a_deep_variant_is_reached_although_the_numbers_of_variants_multiply() {
+        #[derive(Deserialize)]
+        enum Level<T> {
+            First,
+            Second,
+            Third,
+            Last(T),
+        }
+        type Deep<T> = Level<Level<Level<Level<Level<Level<Level<T>>>>>>>;
+        assert!(difference::<Deep<u8>, Deep<bool>>().is_some());
+    }
+
     /// An alias and a wider integer type are compatible, because they do not change the encoding.
     #[test]
     fn what_reads_the_same_fits() {

@@ -68,7 +68,8 @@ impl Newcomer {
             let Peer::Differs(reason) = it else { return None };
             Some(Trouble::OtherState { peer: *peer, reason: reason.clone() })
         });
-        refused.chain(self.other_leader.as_deref().cloned())
+        let is_told = self.peers.values().any(|it| matches!(it, Peer::Differs(_)));
+        refused.chain(self.other_leader.as_deref().filter(|_| !is_told).cloned())
     }
 }
 

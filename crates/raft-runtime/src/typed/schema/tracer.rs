@@ -92,6 +92,19 @@ struct Notes {
 }
 
 impl Notes {
+    /// Each variant of an enum in turn, and from then on those with variants left inside of them.
+    fn next_variant(&mut self, path: &str, count: usize) -> usize {
+        let visit = self.visits.entry(path.to_owned()).or_default();
+        let turn = std::mem::replace(visit, (visit.0 + 1, count)).0;
+        let is_open = |at: &usize| {
+            let inner = format!("{path}::{}", at % count);
+            let below = self.visits.range(inner.clone()..);
+            let mut below = below.map_while(|(path, it)| Some((path.strip_prefix(&inner)?, it)));
+            below.any(|(rest, it)| it.0 < it.1 && !rest.starts_with(|it: char| it.is_ascii_digit()))
+        };
+        (turn..turn + count).filter(|_| turn >= count).find(is_open).unwrap_or(turn)
+    }
+
     /// Sets the names of a type aside, because some of them may be aliases.
     fn forget_names(&mut self, path: &str) {
         let Some(noted) = self.kinds.get_mut(path) else { return };
@@ -317,9 +330,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
         self.location.enter::<V::Value>();
         self.note(Kind::Enum(variants.iter().map(ToString::to_string).collect()))?;
         let at = if self.location.repeats == 0 {
-            let visit = self.notes.visits.entry(self.location.path.clone()).or_default();
-            *visit = (visit.0 + 1, variants.len());
-            visit.0 - 1
+            self.notes.next_variant(&self.location.path, variants.len())
         } else {
             // Each level of a recursive enum takes the next variant, so that one of them ends the
             // recursion.
