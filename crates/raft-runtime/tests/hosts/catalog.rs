@@ -80,6 +80,7 @@ async fn a_backup_with_the_part_of_a_split_is_refused_until_the_new_group_is_del
     in_time(cluster[1].delete_group(GroupId::new(10))).await.unwrap();
     in_time(again()).await.unwrap();
     assert_eq!(cluster.read(3, 9).await, "tail");
+    in_time(cluster[1].split(ID, new, "tail")).await.unwrap();
     cluster.end().await;
 }
 
@@ -454,6 +455,46 @@ async fn a_node_with_the_last_replica_of_a_group_is_not_drained_although_that_wa
     let mut cluster = with_unseen_history().await;
     cluster.start(4).await;
     let drain = cluster[3].drain(node(3), nodes(&[4])).without([node(1), node(2)]);
+    assert_eq!(in_time(drain).await, Err(OperationError::Conflict(vec![ID])));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_that_a_later_deletion_did_not_know_stops_when_it_hears_of_that() {
+    let mut cluster = Cluster::new(3, 1).await;
+    cluster.read(1, 1).await;
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    let restore = cluster[1].restore_group(ID, nodes(&[1]), backup("saved"));
+    in_time(restore.without([node(2), node(3)])).await.unwrap();
+    cluster.stop(1).await;
+    cluster.start(2).await;
+    cluster.start(3).await;
+    in_time(cluster[2].delete_group(ID)).await.unwrap();
+    cluster.start(1).await;
+    assert_eq!(in_time(cluster[1].recover()).await, Err(OperationError::Conflict(vec![ID])));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_the_last_replica_of_a_disputed_history_is_not_drained() {
+    let mut cluster = Cluster::new(4, 1).await;
+    cluster.read(1, 1).await;
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    let restore = cluster[1].restore_group(ID, nodes(&[1, 4]), backup("one"));
+    in_time(restore.without([node(2), node(3)])).await.unwrap();
+    cluster.stop(1).await;
+    cluster.stop(4).await;
+    cluster.start(2).await;
+    cluster.start(3).await;
+    for _ in 0..10 {
+        cluster.write(2, 1, "later").await;
+    }
+    let restore = cluster[2].restore_group(ID, nodes(&[2, 3]), backup("other"));
+    in_time(restore.without([node(1), node(4)])).await.unwrap();
+    cluster.start(1).await;
+    let drain = cluster[2].drain(node(1), nodes(&[2, 3])).without([node(4)]);
     assert_eq!(in_time(drain).await, Err(OperationError::Conflict(vec![ID])));
     cluster.end().await;
 }

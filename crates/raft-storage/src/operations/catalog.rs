@@ -78,8 +78,8 @@ pub struct Replacement {
     pub continues: bool,
     /// The groups of the other known splits, each with whether the new history has its part.
     pub parts: Vec<(GroupId, bool)>,
-    /// The histories of other groups that had taken the keys of this one, and had them no longer
-    /// when it was restored.
+    /// What a restore knew to be over: the deleted histories of its group, and those of other groups
+    /// that had taken its keys.
     pub outlasts: Vec<HistoryId>,
 }
 
@@ -440,14 +440,20 @@ impl Catalog {
         std::iter::successors(origin(history), before).take(self.of(group).len())
     }
 
-    /// Whether a history continues one that has ended after the entries of the survivor, or whose
-    /// other successor was deleted.
+    /// Whether a later history began without news of an end that did not know it either.
     fn is_revived(&self, group: GroupId, history: Option<HistoryId>) -> bool {
-        self.origins(group, history).filter(|it| it.continues).any(|origin| {
-            let deleted = self.deleted_line(group);
-            deleted.contains(&origin.old) && !deleted.contains(&history)
-                || self.ends(group).any(|(ended, upto)| ended == origin.old && upto > origin.upto)
-        })
+        let Some(root) = self.origins(group, history).last() else { return false };
+        let has_missed = |origin: &Replacement| {
+            origin.continues && self.ends(group).any(|it| it.0 == origin.old && it.1 > origin.upto)
+        };
+        self.origins(group, history).any(has_missed)
+            || self.deletions(group).any(|it| !root.outlasts.contains(&it))
+                && !self.ended_line(group).contains(&history)
+    }
+
+    /// The histories that `delete_group` has ended, which sets no last entry.
+    pub(super) fn deletions(&self, group: GroupId) -> impl Iterator<Item = HistoryId> {
+        self.ends(group).filter(|it| it.1.index == ALL).filter_map(|it| it.0)
     }
 
     /// The histories of a group that have ended, each with its last entry.
@@ -461,10 +467,9 @@ impl Catalog {
         })
     }
 
-    /// The histories that `delete_group` has ended, which sets no last entry, and all before them.
-    fn deleted_line(&self, group: GroupId) -> BTreeSet<Option<HistoryId>> {
-        let mut open: Vec<_> =
-            self.ends(group).filter(|it| it.1.index == ALL).map(|it| it.0).collect();
+    /// The histories of a group that have ended, and all before them.
+    fn ended_line(&self, group: GroupId) -> BTreeSet<Option<HistoryId>> {
+        let mut open: Vec<_> = self.ends(group).map(|it| it.0).collect();
         let mut all: BTreeSet<_> = open.iter().copied().collect();
         while let Some(history) = open.pop() {
             let before = self.replacements(group, true).filter(|it| Some(it.by) == history);

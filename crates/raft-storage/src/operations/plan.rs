@@ -154,7 +154,10 @@ impl<'a> Planner<'a> {
         // The directory of a drained node is deleted, and may have the only copy of these.
         let is_needed = |(id, group): &(&GroupId, &Group)| {
             let is_last = group.membership.is_empty() && !self.survey.catalog.has_ended(**id);
+            // Version 0.2 records no replacement, so its stale replicas look like other histories.
+            let is_recorded = self.survey.catalog.later_histories(**id).next().is_some();
             group.retired.get(&node).is_some_and(|it| is_last || is_in_doubt(it.1))
+                || is_recorded && group.others().any(|it| *it.0 == node)
         };
         for (id, _) in self.survey.groups.iter().filter(is_needed) {
             plan.entry(*id).or_insert(Task::Conflict);

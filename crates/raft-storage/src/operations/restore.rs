@@ -152,7 +152,7 @@ impl Planner<'_> {
             replaces,
             continues: false,
             parts: splits.iter().map(|it| (it.new, false)).collect(),
-            outlasts: catalog.takers_of_keys(id),
+            outlasts: catalog.deletions(id).chain(catalog.takers_of_keys(id)).collect(),
             keeps_copy: self.keeps_copies,
         };
         let tells = |it: &&SplitFact| !catalog.of(id).contains(&GroupFact::Repeatable(it.new));

@@ -70,6 +70,8 @@ impl Cut {
         };
         let source = survey.source_of(*new).map(|(id, _)| id);
         let is_other = |source: Option<GroupId>| source.is_some_and(|id| id != *old);
+        // The new group may have been restored since.
+        let is_recorded = catalog.splits(*old).iter().any(|it| (it.new, &it.at) == (*new, at));
         let waits = |text| Ok(SplitPlan::Waits(Task::Waits(text)));
         match (survey.groups.get(new), group.leader) {
             _ if is_other(source) || is_other(catalog.source_of(*new)) => Err(self.taken()),
@@ -81,7 +83,7 @@ impl Cut {
             {
                 waits(format!("group {new} starts"))
             }
-            (Some(it), _) if !self.has_begun(&it.membership) => Err(self.taken()),
+            (Some(it), _) if !self.has_begun(&it.membership) && !is_recorded => Err(self.taken()),
             (Some(it), Some(leader)) if source.is_none() && it.leader.is_some() => {
                 let is_own = catalog
                     .splits(*old)
