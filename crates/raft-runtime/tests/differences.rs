@@ -218,12 +218,13 @@ async fn a_member_without_a_snapshot_takes_none_whose_state_it_would_misread() {
 }
 
 #[tokio::test]
-async fn an_initial_member_with_other_types_is_refused_although_it_has_an_entry_until_it_is_corrected()
- {
+async fn an_initial_member_with_an_entry_and_other_types_is_refused_until_it_is_corrected() {
     let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
     let start = |id| on_disk(&network, config(id, 3), directory.path());
     let nodes = [1, 2].map(|id| start(id).replicate(Counters::default()).unwrap());
-    nodes.iter().for_each(|it| it.raft().avoid_leading(true));
+    for node in &nodes {
+        node.raft().avoid_leading(true);
+    }
     // The third node wins the first election, and its entry is refused.
     let mut hasty = config(3, 3);
     hasty.heartbeat_interval /= 10;

@@ -122,8 +122,8 @@ impl GroupTypes {
 
     /// Records that a group runs with this program. No shape is changed, because other groups may
     /// have it and evolve in another way.
-    fn record(&mut self, group: GroupId, program: &Shape) {
-        let known = self.of(group).filter(|known| known.difference(program).is_none());
+    fn record(&mut self, group: GroupId, program: &Shape, has_data: bool) {
+        let known = self.of(group).filter(|it| has_data && it.difference(program).is_none());
         let mut shape = known.cloned().unwrap_or_default();
         shape.learn(program);
         let kind = self.kinds.iter().position(|kind| *kind == shape).unwrap_or_else(|| {
@@ -147,14 +147,12 @@ pub(crate) fn compare_group_types<S: State>(
         let since = snapshot.membership.history().map_or(FIRST, History::since);
         (snapshot.last_included, restored.last) == (since, since)
     });
-    let mut recorded = None;
+    let (has_data, mut recorded) = (restored.last != EntryId::ZERO, None);
     GroupTypes::update(storage, |types| {
-        if let Some(known) =
-            types.of(group).filter(|_| restored.last != EntryId::ZERO && !is_backup)
-        {
+        if let Some(known) = types.of(group).filter(|_| has_data && !is_backup) {
             readable(known.clone(), restored, &program)?;
         }
-        types.record(group, &program);
+        types.record(group, &program, has_data);
         recorded = types.of(group).map(encode);
         Ok(())
     })?;
@@ -171,7 +169,7 @@ pub(crate) fn record_group_types<S: State>(
     GroupTypes::update(storage, |types| {
         for group in groups {
             if types.of(*group).is_none_or(|known| known.difference(&program).is_none()) {
-                types.record(*group, &program);
+                types.record(*group, &program, true);
             }
         }
         Ok(())

@@ -10,6 +10,7 @@
 mod tracer;
 
 use std::any::TypeId;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::LazyLock;
@@ -43,6 +44,9 @@ enum Kind {
 
 /// Ends the path of the names of a type that may have aliases. Only their order is compared.
 const WITH_ALIASES: &str = "#";
+
+/// Ends the path of a part that repeats an outer type. The value there is the path of that type.
+const REPEATS: &str = "@";
 
 /// Integer types with the same `postcard` encoding, in ascending size.
 const NUMBERS: [[&str; 4]; 2] = [["u16", "u32", "u64", "u128"], ["i16", "i32", "i64", "i128"]];
@@ -86,15 +90,38 @@ impl Shape {
     /// have additional variants at the end of an enum: an older program can run if they are not
     /// used yet.
     pub(crate) fn difference(&self, program: &Self) -> Option<String> {
-        self.0.iter().filter(|it| !it.0.ends_with(WITH_ALIASES)).find_map(|(place, stored)| {
-            let found = &program.0.get(place)?.kind;
-            let swapped = || swapped_names(self.names(place), program.names(place));
-            let (what, before, now) = stored.kind.difference(found).or_else(swapped)?;
-            let label = &stored.label;
-            Some(format!(
-                "{label}: {what} is {before} in the stored data and {now} in this program"
-            ))
-        })
+        self.unrolled(program).first_difference(&program.unrolled(self))
+    }
+
+    /// Repeats the parts of an outer type inside of it, where the other shape has another type.
+    fn unrolled(&self, other: &Self) -> Cow<'_, Self> {
+        let mut unrolled = Cow::Borrowed(self);
+        for (place, repeat) in &self.0 {
+            let inner = place.strip_suffix(REPEATS).filter(|it| other.0.contains_key(*it));
+            let (Some(inner), Kind::Value(outer)) = (inner, &repeat.kind) else { continue };
+            for (path, part) in &self.0 {
+                let rest = path.strip_prefix(outer).filter(|it| !it.starts_with(char::is_numeric));
+                let Some(rest) = rest else { continue };
+                let part = NamedKind { label: repeat.label.clone(), kind: part.kind.clone() };
+                unrolled.to_mut().0.entry(format!("{inner}{rest}")).or_insert(part);
+            }
+        }
+        unrolled
+    }
+
+    fn first_difference(&self, program: &Self) -> Option<String> {
+        self.0
+            .iter()
+            .filter(|it| !it.0.ends_with(WITH_ALIASES) && !it.0.ends_with(REPEATS))
+            .find_map(|(place, stored)| {
+                let found = &program.0.get(place)?.kind;
+                let swapped = || swapped_names(self.names(place), program.names(place));
+                let (what, before, now) = stored.kind.difference(found).or_else(swapped)?;
+                let label = &stored.label;
+                Some(format!(
+                    "{label}: {what} is {before} in the stored data and {now} in this program"
+                ))
+            })
     }
 
     /// The names of the fields or variants of a part, maybe with aliases.
@@ -305,6 +332,29 @@ mod tests {
         }
         type Deep<T> = Level<Level<Level<Level<Level<Level<Level<T>>>>>>>;
         assert!(difference::<Deep<u8>, Deep<bool>>().is_some());
+    }
+
+    #[test]
+    fn a_type_in_the_place_of_a_recursion_is_compared_with_the_outer_one() {
+        #[derive(Deserialize)]
+        enum Nested {
+            Buy(u64),
+            Sell(u64),
+            Batch(Vec<Self>),
+        }
+        #[derive(Deserialize)]
+        enum Flat<T> {
+            Buy(u64),
+            Sell(u64),
+            Batch(Vec<T>),
+        }
+        #[derive(Deserialize)]
+        enum Step {
+            Sell(u64),
+        }
+        assert!(difference::<Nested, Flat<Step>>().is_some());
+        assert!(difference::<Flat<u8>, Nested>().is_some());
+        assert_eq!(difference::<Nested, Flat<Nested>>(), None);
     }
 
     /// An alias and a wider integer type are compatible, because they do not change the encoding.

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raft_core::{Body, FatalError, History, Index, Message, NodeId, RaftNode, Time, Trouble};
+use raft_core::{
+    Body, FatalError, History, Index, InstallSnapshot, Message, NodeId, RaftNode, Time, Trouble,
+};
 use raft_storage::FIRST;
 use raft_storage::operations::{Fact, GroupFact};
 use tokio::time::Instant;
@@ -79,7 +81,8 @@ impl GroupLoop {
     pub(super) fn screen(&mut self, message: Message) -> Option<Message> {
         let (from, committed) = (message.from.node, self.node.state().commit_index());
         let Some(newcomer) = &mut self.watch.newcomer else { return Some(message) };
-        let has_state = matches!(&message.body, Body::InstallSnapshot(it) if it.snapshot.last_included.index > committed);
+        let is_later = |it: &InstallSnapshot| it.snapshot.last_included.index > committed;
+        let has_state = matches!(&message.body, Body::InstallSnapshot(it) if is_later(it));
         if committed > newcomer.origin && !has_state {
             // Entries are committed again, so what is known of peers is not needed any more.
             if committed > newcomer.met_at && !newcomer.peers.is_empty() {

@@ -13,7 +13,7 @@ use serde::de::{
     SeqAccess, VariantAccess, Visitor,
 };
 
-use super::{Kind, NamedKind, WITH_ALIASES};
+use super::{Kind, NamedKind, REPEATS, WITH_ALIASES};
 
 /// Maximum number of dummy values. A type with more nested variants stays partly unknown.
 const VALUES_MAX: usize = 2_000;
@@ -86,6 +86,9 @@ struct Notes {
     last_dummy: Option<String>,
     /// For each struct, whether it has read a field for each of its names.
     has_all_fields: BTreeMap<String, bool>,
+    /// For each type of enum, a variant that does not recurse.
+    ends: BTreeMap<&'static str, usize>,
+    repeats: usize,
     parts: usize,
     all_parts: usize,
     needs_names: Option<String>,
@@ -122,8 +125,8 @@ struct Location {
     path: String,
     /// The path by name, for error messages.
     label: String,
-    /// The enclosing types.
-    within: Vec<&'static str>,
+    /// The enclosing types, each with the length of its path.
+    within: Vec<(&'static str, usize)>,
     /// Number of enclosing types that repeat an outer one. If there are any, the part is known
     /// already.
     repeats: usize,
@@ -140,13 +143,6 @@ impl Location {
         let (path, label) = (format!("{}{path}", self.path), format!("{}{label}", self.label));
         Self { path, label, depth: self.depth + 1, ..self.clone() }
     }
-
-    fn enter<T>(&mut self) {
-        let name = type_name::<T>();
-        self.depth += 1;
-        self.repeats += usize::from(self.within.contains(&name));
-        self.within.push(name);
-    }
 }
 
 /// One part of a value.
@@ -156,6 +152,22 @@ struct Part<'a> {
 }
 
 impl Part<'_> {
+    /// Enters a named type, and notes where it repeats an outer one.
+    fn enter<T>(&mut self) {
+        let (name, at) = (type_name::<T>(), &mut self.location);
+        if let Some((_, length)) = at.within.iter().find(|it| it.0 == name) {
+            if at.repeats == 0 {
+                let kind = Kind::Value(at.path[..*length].to_owned());
+                let noted = NamedKind { label: at.label.clone(), kind };
+                self.notes.kinds.entry(format!("{}{REPEATS}", at.path)).or_insert(noted);
+            }
+            at.repeats += 1;
+            self.notes.repeats += 1;
+        }
+        at.depth += 1;
+        at.within.push((name, at.path.len()));
+    }
+
     fn note(&mut self, kind: Kind) -> Result<(), Unreadable> {
         self.notes.parts += 1;
         self.notes.last_dummy = None;
@@ -273,7 +285,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
         _: &'static str,
         visitor: V,
     ) -> Result<V::Value, Unreadable> {
-        self.location.enter::<V::Value>();
+        self.enter::<V::Value>();
         if self.location.depth > DEPTH_MAX {
             return Err(Unreadable);
         }
@@ -301,7 +313,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
         len: usize,
         visitor: V,
     ) -> Result<V::Value, Unreadable> {
-        self.location.enter::<V::Value>();
+        self.enter::<V::Value>();
         self.deserialize_tuple(len, visitor)
     }
 
@@ -317,7 +329,7 @@ impl<'de> Deserializer<'de> for Part<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Unreadable> {
-        self.location.enter::<V::Value>();
+        self.enter::<V::Value>();
         self.trace_struct(fields, visitor)
     }
 
@@ -327,19 +339,24 @@ impl<'de> Deserializer<'de> for Part<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Unreadable> {
-        self.location.enter::<V::Value>();
+        self.enter::<V::Value>();
         self.note(Kind::Enum(variants.iter().map(ToString::to_string).collect()))?;
+        let (name, repeats) = (type_name::<V::Value>(), self.notes.repeats);
         let at = if self.location.repeats == 0 {
             self.notes.next_variant(&self.location.path, variants.len())
         } else {
-            // Each level of a recursive enum takes the next variant, so that one of them ends the
-            // recursion.
-            self.location.repeats
+            // Until a variant is known to end the recursion, each level takes the next one.
+            self.notes.ends.get(name).copied().unwrap_or(self.location.repeats)
         };
         let at = at.checked_rem(variants.len()).ok_or(Unreadable)?;
         let inner = self.location.inner(&format!("::{at}"), &format!("::{}", variants[at]));
         let index = u32::try_from(at).map_err(|_| Unreadable)?;
-        visitor.visit_enum(Variant { index, part: self, inner })
+        let part = Part { notes: self.notes, location: self.location };
+        let value = visitor.visit_enum(Variant { index, part, inner })?;
+        if self.notes.repeats == repeats {
+            self.notes.ends.entry(name).or_insert(at);
+        }
+        Ok(value)
     }
 
     // Types that call these methods cannot be read from `postcard` either.
