@@ -76,7 +76,8 @@ impl Planner<'_> {
         } else if let Some((node, _)) = group.replicas.iter().find(|(_, it)| it.is_unread) {
             // It may have the newest entries, or be the survivor that begins the new history.
             Some(Task::Waits(format!(
-                "it has not started on {node}; if it cannot, force_remove it"
+                "it has not started on {node}, where `list` has the reason; if it cannot, \
+                 `discard` it, or else force_remove it"
             )))
         } else {
             self.await_source(group).or_else(|| stop_all(group)).or_else(|| self.survive(id, group))

@@ -152,7 +152,11 @@ impl Planner<'_> {
             replaces,
             continues: false,
             parts: splits.iter().map(|it| (it.new, false)).collect(),
-            outlasts: catalog.deletions(id).chain(catalog.takers_of_keys(id)).collect(),
+            outlasts: catalog
+                .ends(id)
+                .filter_map(|it| it.0)
+                .chain(catalog.takers_of_keys(id))
+                .collect(),
             keeps_copy: self.keeps_copies,
         };
         let tells = |it: &&SplitFact| !catalog.of(id).contains(&GroupFact::Repeatable(it.new));

@@ -5,7 +5,7 @@ use raft_core::{Checksum, GroupId, HistoryId, Membership, NodeId};
 
 use super::plan::unsettled;
 use super::survey::can_work;
-use super::{Catalog, GroupFact, Survey, Task};
+use super::{Catalog, Group, GroupFact, Survey, Task};
 use crate::FIRST;
 
 /// The place of a split is sent to all nodes and kept in snapshots, so it has to be short.
@@ -57,9 +57,12 @@ impl Cut {
                 "the place of a split has {bytes} bytes: use {AT_BYTES_MAX} at most"
             ));
         }
+        // The new group may have been restored since.
+        let is_recorded = catalog.splits(*old).iter().any(|it| (it.new, &it.at) == (*new, at));
+        let is_part = |it: &Group| self.has_begun(&it.membership) || is_recorded;
         let Some(group) = survey.groups.get(old).filter(|it| !it.replicas.is_empty()) else {
             // A deletion may have met the split. Then only `recover` helps a part without a leader.
-            return match survey.groups.get(new).filter(|it| self.has_begun(&it.membership)) {
+            return match survey.groups.get(new).filter(|it| is_part(it)) {
                 Some(part) if part.leader.is_some() => Ok(SplitPlan::Done),
                 Some(part) if can_work(&part.replicas, part.history()) => {
                     Ok(SplitPlan::Waits(Task::Waits(format!("group {new} has not begun"))))
@@ -70,8 +73,6 @@ impl Cut {
         };
         let source = survey.source_of(*new).map(|(id, _)| id);
         let is_other = |source: Option<GroupId>| source.is_some_and(|id| id != *old);
-        // The new group may have been restored since.
-        let is_recorded = catalog.splits(*old).iter().any(|it| (it.new, &it.at) == (*new, at));
         let waits = |text| Ok(SplitPlan::Waits(Task::Waits(text)));
         match (survey.groups.get(new), group.leader) {
             _ if is_other(source) || is_other(catalog.source_of(*new)) => Err(self.taken()),
@@ -83,7 +84,10 @@ impl Cut {
             {
                 waits(format!("group {new} starts"))
             }
-            (Some(it), _) if !self.has_begun(&it.membership) && !is_recorded => Err(self.taken()),
+            (Some(it), _) if !is_part(it) || catalog.has_ended(*new) => Err(self.taken()),
+            (Some(it), _) if it.membership.is_empty() && !it.retired.is_empty() => {
+                Ok(SplitPlan::Waits(Task::Conflict))
+            }
             (Some(it), Some(leader)) if source.is_none() && it.leader.is_some() => {
                 let is_own = catalog
                     .splits(*old)

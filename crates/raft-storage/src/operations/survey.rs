@@ -167,7 +167,7 @@ impl Survey {
         self.catalog.family(id).iter().any(|id| self.groups.get(id).is_some_and(Group::has_data))
     }
 
-    /// The histories of a group that nothing has replaced or ended, and that only the catalog shows.
+    /// The histories of a group that are not replaced or ended, and that only the catalog shows.
     pub(super) fn unseen_histories(&self, id: GroupId) -> impl Iterator<Item = HistoryId> {
         let replicas = self.groups.get(&id).into_iter().flat_map(Group::all);
         let is_seen = move |history| replicas.clone().any(|(_, it)| it.history() == Some(history));
@@ -235,12 +235,16 @@ impl Survey {
     pub fn has_lost_keys(&self, id: GroupId) -> bool {
         let is_in_doubt =
             self.catalog.all_nodes().any(|it| !self.answers(it)) && self.catalog.has_new_taker(id);
+        let goes_on = |it: &GroupId| !self.catalog.has_ended(*it);
+        let may_be_away = |it| is_in_doubt && self.catalog.family(it).iter().any(goes_on);
         self.catalog.line_of(id).zip(self.catalog.line_of(id).skip(1)).any(|(new, old)| {
             let group = self.groups.get(&old).filter(|it| !it.membership.is_empty());
             let unseen = self.unseen_histories(old).filter(|_| is_in_doubt).map(Some);
             let mut histories = group.map(Group::history).into_iter().chain(unseen);
             histories.any(|it| self.catalog.regained_parts(old, it).contains(&new))
-                || self.split_twice(old, |it| it == new || self.has_keys_of(it)).contains(&new)
+                || self
+                    .split_twice(old, |it| it == new || self.has_keys_of(it) || may_be_away(it))
+                    .contains(&new)
         })
     }
 

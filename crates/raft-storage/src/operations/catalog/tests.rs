@@ -3,6 +3,7 @@
 use raft_core::Member;
 
 use super::*;
+use crate::operations::ALL;
 
 const OLD: GroupId = GroupId::new(1);
 const NEW: GroupId = GroupId::new(2);
@@ -35,6 +36,52 @@ fn the_restore_of_a_new_group_lets_no_earlier_orphan_of_it_run_again() {
     catalog.learn(restore(NEW, [0, 22], false, &[11]));
     let standings = [21, 22].map(|it| catalog.standing(NEW, Some(HistoryId::new(it)), FIRST));
     assert_eq!(standings, [Standing::Orphan { old: OLD }, Standing::Current]);
+}
+
+fn split_of(history: u128) -> Fact {
+    let (history, new_history) = (Some(HistoryId::new(history)), HistoryId::new(20));
+    let split = SplitFact {
+        history,
+        is_of_first: false,
+        id: FIRST,
+        new: NEW,
+        new_history,
+        at: Bytes::new(),
+    };
+    Fact::Group(OLD, GroupFact::Split(Box::new(split)))
+}
+
+fn deletion(history: u128) -> Fact {
+    let (history, upto) = (Some(HistoryId::new(history)), EntryId::new(FIRST.term, ALL));
+    Fact::Group(OLD, GroupFact::Ended { history, upto, keeps_copy: true })
+}
+
+/// A restore of the old group that knows of no split.
+fn blind_restore(histories: [u128; 2], outlasts: &[u128]) -> [Fact; 2] {
+    restore(NEW, histories, false, outlasts).map(|it| {
+        let Fact::Group(_, fact) = it else { unreachable!() };
+        Fact::Group(OLD, fact)
+    })
+}
+
+#[test]
+fn a_part_stops_if_its_history_was_deleted_and_restored_without_news_of_the_split() {
+    let mut catalog = Catalog::default();
+    catalog.learn(blind_restore([10, 11], &[]).into_iter().chain([split_of(11), deletion(11)]));
+    let standing = |it: &Catalog| it.standing(NEW, Some(HistoryId::new(20)), FIRST);
+    assert_eq!(standing(&catalog), Standing::Current);
+    catalog.learn(blind_restore([0, 12], &[11]));
+    assert_eq!(standing(&catalog), Standing::Orphan { old: OLD });
+}
+
+#[test]
+fn the_part_of_a_revived_history_stays_stopped_when_that_is_deleted_too() {
+    let mut catalog = Catalog::default();
+    catalog.learn(blind_restore([10, 11], &[]).into_iter().chain([split_of(11)]));
+    for deleted in [10, 11] {
+        catalog.learn([deletion(deleted)]);
+        assert_eq!(catalog.standing(NEW, Some(HistoryId::new(20)), FIRST), Standing::Revived);
+    }
 }
 
 #[test]
