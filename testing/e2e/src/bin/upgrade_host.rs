@@ -59,11 +59,14 @@ async fn run(host: &GroupHost, addresses: &[String], line: &str) -> Result<Strin
     let rest: Vec<u64> = words.map(str::parse).collect::<Result<_, _>>()?;
     let nodes = (1..).zip(addresses.iter().cloned()).filter(|(node, _)| rest.contains(node));
     let (group, node) = (GroupId::new(subject), NodeId::new(subject).ok_or("the subject is 0")?);
-    // A voter may still be starting its replica.
-    let shard = async || loop {
-        match host.replicated::<Shard>(group) {
-            Some(shard) => break shard,
-            None => tokio::time::sleep(Duration::from_millis(10)).await,
+    // A voter may still be starting its replica. The caller of this function has a deadline.
+    let shard = async || {
+        let mut looks = tokio::time::interval(Duration::from_millis(10));
+        loop {
+            looks.tick().await;
+            if let Some(shard) = host.replicated::<Shard>(group) {
+                break shard;
+            }
         }
     };
     match word.unwrap_or_default() {
@@ -107,7 +110,7 @@ async fn main() -> Result<(), Failure> {
     println!("ok ");
     for line in std::io::stdin().lines() {
         let line = line?;
-        match tokio::time::timeout(Duration::from_secs(60), run(&host, addresses, &line)).await? {
+        match tokio::time::timeout(Duration::from_mins(1), run(&host, addresses, &line)).await? {
             Ok(answer) => println!("ok {answer}"),
             Err(error) => println!("{error}"),
         }

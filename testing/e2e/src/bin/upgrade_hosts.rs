@@ -102,7 +102,9 @@ impl Run {
         for (start, (end, before)) in self.shards.clone() {
             let voters = self.voters(start);
             assert_eq!(voters.len(), 3, "shard {start} has the voters {voters:?}");
-            voters.iter().for_each(|node| drop(self.ask(*node, &format!("add {start}"))));
+            for node in &voters {
+                self.ask(*node, &format!("add {start}"));
+            }
             let count = before + 3;
             self.shards.insert(start, (end, count));
             let right =
@@ -144,7 +146,9 @@ impl Run {
 
         let voters = self.voters(shard);
         let (at, lost) = if is_new { (voters[0], &voters[1..]) } else { (voters[2], &voters[..2]) };
-        lost.iter().for_each(|node| self.lose_disk(*node));
+        for node in lost {
+            self.lose_disk(*node);
+        }
         self.ask_all(at, lost, &format!("recover 1 {}", words(lost)));
         for node in lost {
             self.start(*node);
@@ -166,7 +170,9 @@ fn main() {
         directory: tempfile::tempdir().expect("there is a directory"),
         ports: Ports::lease(),
     };
-    NODES.into_iter().for_each(|node| run.start(node));
+    for node in NODES {
+        run.start(node);
+    }
     run.operate(false);
     for node in NODES {
         run.upgraded = node;
