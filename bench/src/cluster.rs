@@ -11,6 +11,7 @@
 
 mod ours;
 mod processes;
+mod typed;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,6 +22,7 @@ use serde_json::json;
 
 pub(crate) use self::ours::{Count, open, ours};
 pub(crate) use self::processes::Node;
+pub(crate) use self::typed::Typed;
 use crate::baseline::BASELINE;
 use crate::clock::now;
 use crate::conditions::Conditions;
@@ -143,15 +145,14 @@ impl Options {
             for peer in libraries.iter().filter(|peer| load.batch == 1 || peer.takes_batches) {
                 log_progress(&format!("{} against {}", named(&load), peer.name));
                 let place = place(&format!("{}-{clients}-{}", peer.name, load.batch));
-                let paired =
-                    run_paired(&mut *ours, peer, place.as_deref(), &load, &mut probe, pairs)?;
+                let mut theirs = (peer.open)(place.as_deref())?;
+                let paired = run_paired(&mut *ours, &mut *theirs, &load, &mut probe, pairs)?;
                 rows.extend(compare(&paired, peer.name, &load, rate(peer.name)));
             }
             if is_durable && clients * load.batch == 1 && is_selected(&&BASELINE) {
                 log_progress("1 client against the baseline");
-                let place = place(BASELINE.name);
-                let paired =
-                    run_paired(&mut *ours, &BASELINE, place.as_deref(), &load, &mut probe, pairs)?;
+                let mut floor = (BASELINE.open)(place(BASELINE.name).as_deref())?;
+                let paired = run_paired(&mut *ours, &mut *floor, &load, &mut probe, pairs)?;
                 let (name, target) = ("1 clients, p50".into(), Target::AtMost(1.2));
                 rows.push(Row::compare(name, "us", &paired, BASELINE.name, Slice::p50_us, target));
             }
@@ -212,13 +213,11 @@ const AGED_BYTES: u64 = 320 << 20;
 
 fn run_paired(
     ours: &mut dyn Cluster,
-    peer: &Library,
-    place: Option<&Path>,
+    peer: &mut dyn Cluster,
     load: &ClientLoad,
     probe: &mut Probe,
     pairs: usize,
 ) -> Result<PairedRun, BenchError> {
-    let mut peer = (peer.open)(place)?;
     let warm_up = ClientLoad { length: load.length / 2, ..load.clone() };
     ours.run(&warm_up)?;
     peer.run(&warm_up)?;

@@ -153,4 +153,6 @@ pub struct Peers {
     pub raft_engine: Option<Peer>,
     /// The log of Databend's meta service.
     pub raft_log: Option<Peer>,
+    /// The SQLite of the examples. It is linked beside its peer, so that both have one version.
+    pub our_sqlite: Option<OpenCluster>,
 }

@@ -93,6 +93,8 @@ enum Command {
     Core(cluster::Core),
     /// Compares three nodes on disk with those of other libraries.
     Library(cluster::Durable),
+    /// Compares typed commands with bytes, and a replicated SQLite with hiqlite.
+    Typed(cluster::Typed),
     /// Measures how cost grows with members, payloads, clients, keys and the length of the log.
     Scale(scale::Scale),
     /// Compares the log with raft-engine, raft-log and a bare loop of write and sync.
@@ -133,9 +135,19 @@ impl Cli {
         Self::parse()
     }
 
+    /// The package in the directory `peers` that has the peers of the command.
+    pub const fn package_of_peers(&self) -> &'static str {
+        if matches!(self.command, Command::Typed(_)) {
+            "raft-bench-sqlite"
+        } else {
+            "raft-bench-peers"
+        }
+    }
+
     /// Whether no peer takes part.
     pub const fn is_without_peers(&self) -> bool {
         match &self.command {
+            Command::Typed(typed) => typed.without_peers,
             Command::Core(core) => core.options.without_peers,
             Command::Library(library) => library.options.without_peers,
             Command::Wal(wal) => wal.without_peers,
@@ -181,6 +193,7 @@ impl Cli {
         let (mut report, is_json) = match &self.command {
             Command::Core(core) => (core.run(peers)?, core.options.json),
             Command::Library(library) => (library.run(peers)?, library.options.json),
+            Command::Typed(typed) => (typed.run(peers)?, typed.json),
             Command::Scale(scale) => (scale.run()?, scale.json),
             Command::Wal(wal) => (wal.run(peers)?, wal.json),
             Command::Snapshot(snapshot) => (snapshot.run()?, snapshot.json),

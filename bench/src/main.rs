@@ -14,15 +14,23 @@ fn main() -> ExitCode {
     if cli.is_without_peers() {
         return cli.run(&Peers::default());
     }
-    run_with_peers()
+    run_with_peers(cli.package_of_peers())
 }
 
 /// Builds and runs the program in `peers`, with its own profile and lock file. The build goes below
 /// the target directory of this program, so that nothing is written among the sources.
-fn run_with_peers() -> ExitCode {
+fn run_with_peers(package: &str) -> ExitCode {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/peers/Cargo.toml");
     let mut command = cargo();
-    command.args(["run", "--release", "--quiet", "--manifest-path", manifest]);
+    command.args([
+        "run",
+        "--release",
+        "--quiet",
+        "--manifest-path",
+        manifest,
+        "--package",
+        package,
+    ]);
     command.arg("--target-dir").arg(target_directory()).arg("--");
     command.args(std::env::args_os().skip(1));
     eprintln!("raft-bench: building the peers, unless they are");

@@ -40,7 +40,8 @@ fn main() -> ExitCode {
         library("omnipaxos with checksums", "omnipaxos", omnipaxos::open_with_checksums);
     let with_checksums = Library { needs_disk: true, takes_batches: true, ..with_checksums };
     let libraries = vec![openraft, raft_rs, omnipaxos, with_checksums];
-    let peers = Peers { libraries, raft_engine: Some(raft_engine), raft_log: Some(raft_log) };
+    let (raft_engine, raft_log) = (Some(raft_engine), Some(raft_log));
+    let peers = Peers { libraries, raft_engine, raft_log, our_sqlite: None };
     Cli::from_arguments().run(&peers)
 }
 
