@@ -174,7 +174,8 @@ impl Session {
     }
 
     /// The id of the session: a random number below 2^53, which no other group or history has.
-    /// Until all members have been seen with a version after 0.2, it is the index of its entry.
+    /// While a member, or on a host any known node, may run version 0.2, it is the index of its
+    /// entry.
     pub const fn client(&self) -> Index {
         self.client
     }
