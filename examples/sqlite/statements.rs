@@ -40,9 +40,14 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
     if let Err(refusal) = check_words(sql) {
         return Ok(Err(refusal));
     }
+    let first = sql.split_whitespace().next().unwrap_or_default().to_lowercase();
+    let is_schema = ["create", "drop", "reindex"].contains(&&*first);
+    if parameters.is_empty() {
+        db.flush_prepared_statement_cache(); // Whether a cached one writes may be outdated.
+    }
     let rows = db.prepare_cached(sql).and_then(|mut statement| {
         // Such a statement is empty, or one like COMMIT and ATTACH.
-        if statement.readonly() && statement.column_count() == 0 {
+        if statement.readonly() && statement.column_count() == 0 && !is_schema {
             return Ok(Err("a replicated statement has to write or to return rows".to_owned()));
         }
         // A cached statement learns of a changed table only when it runs.

@@ -55,6 +55,19 @@ fn a_statement_that_is_repeated_has_the_columns_of_the_present_table() {
 }
 
 #[test]
+fn a_statement_that_had_nothing_to_do_has_its_effect_when_it_is_repeated() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut db = Sqlite::open(directory.path().join("db")).unwrap();
+    let mut run = |sql: &str| db.apply((sql.to_owned(), Vec::new())).unwrap();
+    run("CREATE TABLE t (n)").unwrap();
+    for drop in ["DROP TRIGGER IF EXISTS fee", "/* migration */ DROP TRIGGER IF EXISTS fee"] {
+        assert_eq!(run(drop).is_ok(), drop.starts_with("DROP"));
+        run("CREATE TRIGGER fee AFTER INSERT ON t BEGIN SELECT 1; END").unwrap();
+        run(drop).unwrap();
+    }
+}
+
+#[test]
 fn a_backup_may_have_other_pages_but_no_schema_that_undoes_a_batch() {
     let directory = tempfile::tempdir().unwrap();
     let machine = |name: &str, sql: &str| {
