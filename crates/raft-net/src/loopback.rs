@@ -417,6 +417,10 @@ impl Transport for LoopbackTransport {
         }
     }
 
+    fn has_requests(&self) -> bool {
+        true
+    }
+
     fn request(&self, to: NodeId, request: Bytes) -> ResponseFuture<Result<Bytes, RequestError>> {
         let handler = self.running().and_then(|me| {
             let hub = self.network.hub.lock();

@@ -355,6 +355,10 @@ impl Transport for TcpTransport {
         }
     }
 
+    fn has_requests(&self) -> bool {
+        true
+    }
+
     fn request(&self, to: NodeId, request: Bytes) -> ResponseFuture<Result<Bytes, RequestError>> {
         let local = self.running().cloned();
         Box::pin(async move {

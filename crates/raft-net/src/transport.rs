@@ -94,6 +94,12 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(ready(Err(RequestError::NotSent)))
     }
 
+    /// Whether [`request`](Self::request) is implemented. A new replica then takes no entries from
+    /// a leader that it cannot ask for its types and its backup.
+    fn has_requests(&self) -> bool {
+        false
+    }
+
     /// Sets the version of the application that this node announces to the others. Called before
     /// [`start`](Self::start). The default announces none.
     fn set_application_version(&self, version: u32) {

@@ -42,8 +42,8 @@ pub use raft_core::{
 pub use raft_net::Roster;
 pub use raft_net::{
     Class, InboundHandler, Inbox, InboxLimits, InboxPermit, NetError, NetStats, PeerAddress,
-    PeerList, PeerStats, Refusal, RefusalCode, RpcClient, RpcError, RpcServer, RpcTransport,
-    SendError, TcpConfig, Transport, TransportEvent,
+    PeerList, PeerStats, Refusal, RefusalCode, RequestError, RequestHandler, ResponseFuture,
+    RpcClient, RpcError, RpcServer, RpcTransport, SendError, TcpConfig, Transport, TransportEvent,
 };
 pub use raft_storage::{
     Corruption, LogState, RuleError, SnapshotManager, Storage, StorageError, StorageStats, SyncMode,

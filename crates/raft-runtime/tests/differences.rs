@@ -4,17 +4,24 @@
 #![expect(clippy::disallowed_types, reason = "programs have hash maps")]
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft_runtime::Consistency::Linearizable;
+use raft_runtime::port::{
+    Bytes, ChunkSink, ChunkStore, Envelope, Identity, Inbox, NetError, NetStats, PeerList,
+    RequestError, ResponseFuture, SendError, SnapshotId, Transport,
+};
 use raft_runtime::{
-    Builder, ClusterId, FileStorage, Index, Loopback, MemoryStorage, NodeId, Outcome, Raft,
-    RaftConfig, Replicated, SessionTag, StartError, State, Term, Trouble, TypedStateMachine,
-    WriteError, bootstrap, force_new_cluster,
+    Builder, ClusterId, FileStorage, GroupId, Index, Loopback, LoopbackTransport, MemoryStorage,
+    NodeId, Outcome, Raft, RaftConfig, Replicated, SessionTag, StartError, State, Term, Trouble,
+    TypedStateMachine, WriteError, bootstrap, force_new_cluster,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
 
 /// Counters, and a step that each command adds, which a test can make unequal.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -181,6 +188,61 @@ async fn another_backup_is_refused_by_a_leader_that_has_joined_later() {
     }
     let third = start(3, [30, 70]);
     await_refusal(third.raft()).await;
+    third.raft().shutdown().await;
+    end(&nodes).await;
+}
+
+/// A transport whose connections stand, and which cannot open further ones for requests.
+struct Crowded(LoopbackTransport, mpsc::UnboundedSender<()>);
+
+impl Transport for Crowded {
+    fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError> {
+        self.0.start(me, inbox)
+    }
+    fn set_roster(&self, peers: PeerList) {
+        self.0.set_roster(peers);
+    }
+    fn send(&self, envelope: Envelope) -> Result<(), SendError> {
+        self.0.send(envelope)
+    }
+    fn serve(&self, _: Arc<dyn ChunkStore>) {}
+    fn fetch(&self, _: NodeId, _: GroupId, _: SnapshotId, _: Box<dyn ChunkSink>) {}
+    fn request(&self, _: NodeId, _: Bytes) -> ResponseFuture<Result<Bytes, RequestError>> {
+        _ = self.1.send(());
+        Box::pin(async { Err(RequestError::NotSent) })
+    }
+    fn has_requests(&self) -> bool {
+        true
+    }
+    fn stats(&self) -> NetStats {
+        self.0.stats()
+    }
+    fn local_addr(&self) -> Option<SocketAddr> {
+        None
+    }
+    fn stop(&self) {
+        self.0.stop();
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_ask_its_leader_for_the_backup_takes_no_entries() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let bootstrapped = |id, counts: [u64; 2]| {
+        let mut storage = FileStorage::open(directory.path().join(format!("{id}"))).unwrap();
+        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
+        bootstrap(&mut storage, &config(id, 3), &backup).unwrap();
+        builder(&network, config(id, 3)).storage(storage)
+    };
+    let nodes = [1, 2].map(|id| bootstrapped(id, [70, 30]).replicate(Counters::default()).unwrap());
+    nodes[0].propose(Command::Add(1)).await.unwrap();
+    let (sender, mut requests) = mpsc::unbounded_channel();
+    let third = bootstrapped(3, [30, 70]).transport(Crowded(network.join(), sender));
+    let third = third.replicate(Counters::default()).unwrap();
+    tokio::select! {
+        () = async { for _ in 0..20 { requests.recv().await; } } => {}
+        () = async { while third.read(Linearizable, |_| ()).await.is_err() {} } => panic!("it serves"),
+    }
     third.raft().shutdown().await;
     end(&nodes).await;
 }

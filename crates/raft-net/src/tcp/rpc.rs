@@ -167,6 +167,10 @@ impl Transport for RpcTransport {
         self.node.handle_requests(handler);
     }
 
+    fn has_requests(&self) -> bool {
+        true
+    }
+
     fn request(&self, to: NodeId, request: Bytes) -> ResponseFuture<Result<Bytes, RequestError>> {
         self.node.request(to, request)
     }

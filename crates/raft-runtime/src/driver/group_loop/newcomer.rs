@@ -216,6 +216,9 @@ impl Running {
         let asked_at = Instant::now();
         let theirs = match self.describe_new(node, true).await {
             Ok(theirs) => theirs,
+            Err(Undescribed::NotSent) if self.metrics.transport.has_requests() => {
+                return Likeness::Unknown;
+            }
             Err(Undescribed::NotSent | Undescribed::Old) => Description::default(),
             Err(Undescribed::Silent | Undescribed::Absent) => return Likeness::Unknown,
         };
