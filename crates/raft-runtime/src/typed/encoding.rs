@@ -50,13 +50,17 @@ const NO_ANSWER: &[u8] = b"\xffthe answer cannot be encoded: ";
 pub(super) struct Format {
     encoding: Encoding,
     version: u32,
-    /// Whether the program may drop fields that earlier versions have stored.
-    may_drop_earlier: bool,
+    /// The program may drop fields that the versions below this one have stored.
+    drops_below: u32,
 }
 
 impl Format {
     pub(super) const fn new(encoding: Encoding, version: u32) -> Self {
-        Self { encoding, version, may_drop_earlier: true }
+        Self { encoding, version, drops_below: 0 }
+    }
+
+    pub(super) const fn dropping_below(self, drops_below: u32) -> Self {
+        Self { drops_below, ..self }
     }
 
     /// Encodes a value that is not stored, and so needs no checks.
@@ -109,7 +113,7 @@ impl Format {
         id: EntryId,
         bytes: &[u8],
     ) -> Result<C, FatalError> {
-        self.for_commands().read(bytes).map_err(|reason| {
+        self.dropping_below(0).read(bytes).map_err(|reason| {
             FatalError::new(format!(
                 "entry {id}: cannot decode its {} bytes as a command; another version of this \
                  program may have written it: {reason}",
@@ -129,14 +133,9 @@ impl Format {
     ) -> Result<A, WriteError> {
         let answer = match bytes.strip_prefix(NO_ANSWER) {
             Some(reason) => Err(String::from_utf8_lossy(reason).into_owned()),
-            None => self.read(bytes),
+            None => self.dropping_below(self.version).read(bytes),
         };
         answer.map_err(|reason| WriteError::UnreadableAnswer { reason })
-    }
-
-    /// The format for commands, of which no version may drop a part: other nodes have applied it.
-    pub(super) const fn for_commands(self) -> Self {
-        Self { may_drop_earlier: false, ..self }
     }
 
     /// Decodes exactly one value.
@@ -159,15 +158,15 @@ impl Format {
             return Ok(value);
         }
         let Named { version, value, is_same, stored } = Named::<T>::take(bytes)?;
-        if !(is_same || self.may_drop_earlier && version < self.version) {
+        if !(is_same || version < self.drops_below.min(self.version)) {
             let mut again = Vec::new();
             write_named(&mut again, &value)?;
             if loss::lacks(&again, stored)? {
                 return Err(format!(
                     "version {version} has stored a value of which this program, of version {}, \
-                     would drop a part: run that version; to remove a field, raise \
-                     State::VERSION, and first await a snapshot and call compact_log in the \
-                     earlier program",
+                     would drop a part: run that version, or keep the stored name with \
+                     #[serde(rename)]; to remove a field, see \"a field less\" in \
+                     docs/library/upgrading.md",
                     self.version
                 ));
             }

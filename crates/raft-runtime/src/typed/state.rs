@@ -72,6 +72,10 @@ pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// earlier version would stop at it.
     const VERSION: u32 = 0;
 
+    /// With [`Encoding::Named`], this program may drop or convert fields of the states that
+    /// versions below this number have stored. Otherwise the loss of a field stops the node.
+    const CONVERTS_BELOW: u32 = 0;
+
     /// How commands and snapshots are stored. Choose [`Encoding::Named`] for a new program, unless
     /// size and speed count more than the freedom of its types. It cannot be changed later.
     const ENCODING: Encoding = Encoding::Compact;
@@ -113,7 +117,7 @@ pub struct TypedStateMachine<S> {
 type Part<S> = (u64, u64, S);
 
 impl<S: State> TypedStateMachine<S> {
-    const FORMAT: Format = Format::new(S::ENCODING, S::VERSION);
+    const FORMAT: Format = Format::new(S::ENCODING, S::VERSION).dropping_below(S::CONVERTS_BELOW);
 
     /// Creates a state machine with this initial state, which must be the same on every node.
     pub fn new(state: S) -> Self {

@@ -52,10 +52,31 @@ fn a_new_field_is_read_in_both_directions_until_it_is_used() {
         ] {
             let bytes = named(version).write(&used).unwrap();
             assert!(named(1).read::<First>(&bytes).unwrap_err().contains("would drop a part"));
-            assert_eq!(named(3).read(&bytes).as_ref(), Ok(&first), "a later version may drop it");
-            assert!(named(3).for_commands().read::<First>(&bytes).is_err());
+            assert!(named(3).dropping_below(version).read::<First>(&bytes).is_err());
+            let converting = named(3).dropping_below(3);
+            assert_eq!(converting.read(&bytes).as_ref(), Ok(&first));
+            assert!(converting.read_command::<First>(EntryId::ZERO, &bytes).is_err());
         }
     }
+}
+
+#[test]
+fn a_field_of_a_command_is_removed_by_way_of_an_option() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Push<T> {
+        name: String,
+        priority: T,
+    }
+    fn push<T>(priority: T) -> Push<T> {
+        Push { name: "Ada".into(), priority }
+    }
+    let old = named(1).write(&push(7)).unwrap();
+    assert_eq!(named(2).read_command(EntryId::ZERO, &old).ok(), Some(push(Some(7))));
+    let [used, unused] = [Some(7), None].map(|it| named(2).write(&push(it)).unwrap());
+    assert_eq!(named(1).read_command(EntryId::ZERO, &used).ok(), Some(push(7)));
+    named(3).read_command::<First>(EntryId::ZERO, &unused).unwrap();
+    let new = named(3).write(&First { name: "Ada".into() }).unwrap();
+    assert_eq!(named(2).read_command(EntryId::ZERO, &new).ok(), Some(push(None::<u8>)));
 }
 
 #[test]
