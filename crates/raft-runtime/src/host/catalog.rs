@@ -180,6 +180,22 @@ impl GroupHost {
         peers.into_keys().collect()
     }
 
+    /// Takes the drain of this node back if it has a replica that operations have to see.
+    fn announce_hidden_replicas(&self) {
+        let me = self.id();
+        if !self.catalog().is_drained(me) {
+            return;
+        }
+        let all: Vec<_> =
+            self.list().into_iter().map(|it| (it.id, self.describe(None, it))).collect();
+        let catalog = self.catalog();
+        let mut hidden = all.iter().filter(|(id, it)| catalog.is_hidden(*id, it));
+        let own = hidden.find_map(|(_, it)| it.membership.members().get(&me));
+        if let Some(news) = own.and_then(|it| catalog.news_of(me, Some(it.address.clone()))) {
+            self.spread(vec![news]);
+        }
+    }
+
     /// Exchanges catalogs with a random node.
     async fn exchange_with_one(&self, takes_strangers: bool) {
         let peers = self.note_peers();
@@ -212,6 +228,7 @@ impl GroupHost {
                 )
                 .await;
             }
+            self.announce_hidden_replicas();
             let retired: Vec<_> = self.catalog().groups_with_retirements().collect();
             for id in retired {
                 self.review(id);

@@ -287,7 +287,7 @@ impl GroupHost {
         id: GroupId,
         members: impl IntoIterator<Item = (u64, A)>,
     ) -> Result<(), StartError> {
-        if self.is_not_started(id) {
+        if self.is_not_started(id) || self.has_ended(id) {
             return Ok(());
         }
         let (config, opened) = (self.first_config(members), self.inner.resources.opened.clone());
@@ -309,6 +309,9 @@ impl GroupHost {
         members: impl IntoIterator<Item = (u64, A)>,
         machine: &dyn StateMachine,
     ) -> Result<(), StartError> {
+        if self.has_ended(id) {
+            return Ok(());
+        }
         let is_running = self.registry().contains(id);
         // This check comes first, because a snapshot written for a group that cannot be created
         // would be left behind.
@@ -320,6 +323,14 @@ impl GroupHost {
         let first = bootstrap_group(&self.inner.resources.opened.manager, id, &membership, machine);
         let (_, write) = first.map_err(|error| StartError::Snapshot(error.to_string()))?;
         self.create_from(id, |_| Ok(Some(write)))
+    }
+
+    fn has_ended(&self, id: GroupId) -> bool {
+        let has_ended = self.catalog().has_ended(id);
+        if has_ended {
+            tracing::warn!(group = %id, "the group was deleted, so only `restore_group` begins it");
+        }
+        has_ended
     }
 
     fn is_not_started(&self, id: GroupId) -> bool {

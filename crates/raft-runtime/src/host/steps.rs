@@ -107,7 +107,7 @@ impl GroupHost {
         }
     }
 
-    fn describe(&self, split: Option<Pending>, group: GroupInfo) -> Replica {
+    pub(super) fn describe(&self, split: Option<Pending>, group: GroupInfo) -> Replica {
         Replica {
             lacks_vote: group.lacks_vote,
             has_catalog: true,

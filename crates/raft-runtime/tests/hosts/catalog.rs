@@ -499,6 +499,43 @@ async fn a_node_with_the_last_replica_of_a_disputed_history_is_not_drained() {
     cluster.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drained_node_that_returns_with_the_only_replica_of_a_group_is_found_again() {
+    let (mut cluster, own) = (Cluster::new(2, 1).await, GroupId::new(2));
+    in_time(cluster[1].create_groups([own], nodes(&[2]))).await.unwrap();
+    cluster.write(2, 2, "only").await;
+    in_time(until(async || cluster[1].raft(ID)).await.remove_member(node(2))).await.unwrap();
+    cluster.stop(2).await;
+    in_time(cluster[1].drain(node(2), nodes(&[1]))).await.unwrap();
+    cluster.start(2).await;
+    until(async || cluster[1].placements().await.remove(&own)).await;
+    in_time(cluster[1].drain(node(2), nodes(&[1]))).await.unwrap();
+    assert_eq!(cluster.read(1, 2).await, "only");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_deletion_of_a_group_that_once_had_a_second_history_does_not_stop_its_part() {
+    let (mut cluster, new) = (Cluster::new(2, 1).await, GroupId::new(9));
+    cluster.read(2, 1).await;
+    for (away, here) in [(1, 2), (2, 1)] {
+        cluster.stop(away).await;
+        if here == 1 {
+            cluster.start(here).await;
+        }
+        let restore = cluster[here].restore_group(ID, nodes(&[here]), backup("ab"));
+        in_time(restore.without([node(away)])).await.unwrap();
+    }
+    cluster.start(2).await;
+    cluster[2].placements().await;
+    cluster[2].discard(ID).await.unwrap();
+    in_time(cluster[1].split(ID, new, "b")).await.unwrap();
+    in_time(cluster[1].delete_group(ID)).await.unwrap();
+    in_time(cluster[1].recover()).await.unwrap();
+    assert_eq!(cluster.read(1, 9).await, "b");
+    cluster.end().await;
+}
+
 /// Runs an operation until it says that it waits for this node.
 async fn await_silence(operation: Operation, id: u64) {
     let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();

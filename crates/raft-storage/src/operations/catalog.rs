@@ -13,6 +13,7 @@ use crc_fast::{CrcAlgorithm, checksum};
 use raft_core::{EntryId, GroupId, History, HistoryId, Membership, NodeId};
 
 pub use self::standing::Standing;
+use super::Replica;
 use crate::{FIRST, Split};
 
 /// Stands for the first history of a group, in an operation that has found no replica of it.
@@ -177,8 +178,20 @@ impl Catalog {
 
     /// Whether a node that was not drained was only seen with version 0.2.
     pub fn has_old_node(&self) -> bool {
-        let is_drained = |node| self.nodes.get(node).is_some_and(|it| it.1.is_none());
-        self.programs.iter().any(|(node, is_current)| !is_current && !is_drained(node))
+        self.programs.iter().any(|(node, is_current)| !is_current && !self.is_drained(*node))
+    }
+
+    pub fn is_drained(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|it| it.1.is_none())
+    }
+
+    /// Whether a drained node has to make itself known again for this replica, because no survey
+    /// would find it: it leads, its voters are all drained, or it is stopped and stays.
+    pub fn is_hidden(&self, group: GroupId, replica: &Replica) -> bool {
+        let standing = self.standing_of(group, &replica.membership, replica.last);
+        let is_alone = replica.membership.voters().iter().all(|it| self.is_drained(*it));
+        !matches!(standing, Standing::Ended { .. })
+            && (replica.leads || is_alone || standing != Standing::Current)
     }
 
     /// Whether it has this fact, or one that outdates it.

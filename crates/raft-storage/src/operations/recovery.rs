@@ -70,7 +70,10 @@ impl Planner<'_> {
             // A replica with later entries than the survivor had may hold their only copy.
             let conflict =
                 group.retired.values().any(|it| is_in_doubt(it.1)).then_some(Task::Conflict);
+            // A replica that starts may be that of a restore, which writes its backup.
+            let is_starting = group.replicas.values().any(|it| it.is_starting);
             resume(group)
+                .map(|task| if is_starting { Task::Waits("it starts".to_owned()) } else { task })
                 .or_else(|| self.rejoin(group, group.membership.history()?, false))
                 .or(conflict)
         } else if let Some((node, _)) = group.replicas.iter().find(|(_, it)| it.is_unread) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raft_core::{
-    EntryId, GroupId, History, HistoryId, Member, Membership, NodeId, Peer, Promotion, Term,
+    EntryId, GroupId, History, HistoryId, Index, Member, Membership, NodeId, Peer, Promotion, Term,
 };
 
 use super::catalog::FIRST_HISTORY;
@@ -231,20 +231,23 @@ impl Planner<'_> {
         if known.clone().any(|(_, it)| it.history().is_none()) {
             stop_all(group).map_or(Ok(()), Err)?;
         }
-        let ended = |history| GroupFact::Ended {
-            history,
-            upto: EntryId::new(Term::new(u64::MAX), ALL),
-            keeps_copy: self.keeps_copies,
-        };
         // A replaced history has ended already, and its successor is no revival.
         let is_replaced =
             |node| matches!(group.retired.get(node), Some((_, Standing::Replaced { .. })));
         let current = known.filter(|(node, _)| !is_replaced(*node));
-        let mut histories: Vec<_> = current.map(|(_, it)| it.history()).chain(unseen).collect();
-        if !histories.is_empty() && histories.iter().all(Option::is_none) {
+        let mut histories: Vec<_> = current.map(|(_, it)| it.history()).collect();
+        // An end at `ALL` disowns every other history, so one that was only heard of ends below it.
+        let has_seen = histories.iter().any(Option::is_some);
+        let unseen_upto = if has_seen { Index::new(ALL.get() - 1) } else { ALL };
+        if !histories.is_empty() && !has_seen && unseen.is_empty() {
             histories.push(Some(FIRST_HISTORY));
         }
-        Ok(histories.into_iter().map(|it| Fact::Group(id, ended(it))).collect())
+        let ended = |(history, index)| {
+            let upto = EntryId::new(Term::new(u64::MAX), index);
+            Fact::Group(id, GroupFact::Ended { history, upto, keeps_copy: self.keeps_copies })
+        };
+        let unseen = unseen.into_iter().map(|it| (it, unseen_upto));
+        Ok(histories.into_iter().map(|it| (it, ALL)).chain(unseen).map(ended).collect())
     }
 
     /// Discards the replicas of a group whose end is recorded.

@@ -231,10 +231,12 @@ impl Survey {
     }
 
     /// Whether the keys that this group got by a split are in another one now, or may be on a node
-    /// that does not answer.
+    /// that does not answer or has not read its log.
     pub fn has_lost_keys(&self, id: GroupId) -> bool {
-        let is_in_doubt =
-            self.catalog.all_nodes().any(|it| !self.answers(it)) && self.catalog.has_new_taker(id);
+        let sources = self.catalog.line_of(id).skip(1).filter_map(|it| self.groups.get(&it));
+        let is_partial = self.catalog.all_nodes().any(|it| !self.answers(it))
+            || sources.flat_map(Group::all).any(|(_, it)| it.is_unread);
+        let is_in_doubt = is_partial && self.catalog.has_new_taker(id);
         let goes_on = |it: &GroupId| !self.catalog.has_ended(*it);
         let may_be_away = |it| is_in_doubt && self.catalog.family(it).iter().any(goes_on);
         self.catalog.line_of(id).zip(self.catalog.line_of(id).skip(1)).any(|(new, old)| {

@@ -3,7 +3,7 @@
 use raft_core::Member;
 
 use super::*;
-use crate::operations::ALL;
+use crate::operations::{ALL, Survey};
 
 const OLD: GroupId = GroupId::new(1);
 const NEW: GroupId = GroupId::new(2);
@@ -82,6 +82,18 @@ fn the_part_of_a_revived_history_stays_stopped_when_that_is_deleted_too() {
         catalog.learn([deletion(deleted)]);
         assert_eq!(catalog.standing(NEW, Some(HistoryId::new(20)), FIRST), Standing::Revived);
     }
+}
+
+#[test]
+fn a_source_that_has_not_read_its_log_may_have_the_keys_that_its_restore_took_back() {
+    let mut catalog = Catalog::default();
+    catalog.learn(restore(OLD, [10, 11], true, &[]).into_iter().chain([split_of(10)]));
+    let has_lost_keys = |is_unread| {
+        let replicas = [(NodeId::new(1).unwrap(), Replica { is_unread, ..Replica::default() })];
+        let groups = [(OLD, replicas.into())].into();
+        Survey::new(BTreeMap::new(), groups, catalog.clone()).has_lost_keys(NEW)
+    };
+    assert_eq!([true, false].map(has_lost_keys), [true, false]);
 }
 
 #[test]

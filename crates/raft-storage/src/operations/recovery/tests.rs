@@ -32,6 +32,7 @@ fn answers(node: NodeId) -> Vec<Option<(Incarnation, Replica)>> {
         None,
         Some((Incarnation::new(2), Replica { runs: true, ..Replica::default() })),
         Some((RECORDED, Replica { is_unread: true, ..Replica::default() })),
+        Some((RECORDED, Replica { is_unread: true, is_starting: true, ..Replica::default() })),
     ];
     let logs = [(&old, entry(3, 5)), (&old, entry(2, 9)), (&old, entry(5, 10)), (&new, SINCE)];
     for (membership, last) in logs {
@@ -99,6 +100,14 @@ fn the_most_complete_log_survives_after_all_replicas_were_read_and_have_stopped(
         checked += 1;
     }
     assert!(checked > 0);
+}
+
+#[test]
+fn no_replica_starts_again_while_another_may_write_the_backup_of_a_restore() {
+    let mut steps = steps();
+    steps.retain(|(.., step)| *step == Step::Start);
+    assert!(!steps.is_empty());
+    assert!(steps.iter().all(|it| it.0.values().all(|it| !it.is_starting)));
 }
 
 #[test]
