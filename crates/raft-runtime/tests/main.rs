@@ -5,6 +5,7 @@
 mod broken_link;
 mod cluster;
 mod differences;
+mod disk_calls;
 mod durable;
 mod encodings;
 mod events;
@@ -13,7 +14,6 @@ mod groups;
 mod healing;
 mod hosts;
 mod identity;
-mod idle_writes;
 mod membership;
 mod sessions;
 mod snapshots;

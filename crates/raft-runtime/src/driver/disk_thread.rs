@@ -2,7 +2,6 @@
 //!
 //! * One thread owns the storage. Storage that never blocks, such as memory, has no thread: the
 //!   main loop does its jobs.
-//! * A node with one group and little to do writes on its host thread (`disk_thread/loan.rs`).
 //! * Each group has one write at a time, and one more when it stops. All writes that wait are
 //!   written together, with one sync.
 //! * Jobs of a group are done in order, except that a write of new entries overtakes loads of old
@@ -10,8 +9,6 @@
 //! * Promises are sent directly from this thread, without waking the main loop.
 //! * If the disk is full, a write waits for space. All other errors are final: nothing is retried,
 //!   and the node stops.
-
-mod loan;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,11 +19,9 @@ use std::time::Duration;
 
 use raft_core::{Base, Entry, Envelope, GroupId, Load, Persist, SnapshotId, Time};
 use raft_net::Transport;
-use raft_storage::{Storage, StorageError, Written, write};
+use raft_storage::{Storage, StorageError, write};
 
-use self::loan::Loan;
 use crate::clock::Clock;
-use crate::driver::executor::Executor;
 use crate::driver::log_limit::LogLimit;
 use crate::driver::registry::{Registry, guarded};
 use crate::driver::snapshot_thread::{self, SnapshotAccess};
@@ -69,13 +64,6 @@ pub(crate) struct Disk {
     registry: Arc<Registry>,
 }
 
-/// The limit of the log, and what a [`Loan`] needs to know of its node.
-pub(crate) struct DiskSettings<'a> {
-    pub(crate) log_limit: LogLimit,
-    pub(crate) executor: &'a Executor,
-    pub(crate) heartbeat_interval: Duration,
-}
-
 /// Which thread does the jobs.
 enum WorkerMode {
     /// The thread that submits a job does it, because the storage never blocks.
@@ -87,7 +75,6 @@ enum WorkerMode {
 struct Shared {
     jobs: Queue<Job>,
     is_inline: bool,
-    loan: Option<Loan>,
     /// Set when the handle waits for the end of the thread: a write stops waiting for space then.
     is_stopping: AtomicBool,
     has_reserve: AtomicBool,
@@ -112,10 +99,6 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A thousandth of the usual reserve, and 64 writes of a page each.
 const SPACE_CHECK_BYTES: u64 = 256 << 10;
 
-/// The host thread does only writes of at most this many entries and bytes, because it has other
-/// things to do while more arrive.
-const SMALL_WRITE: (usize, u64) = (4, 16 << 10);
-
 /// The time for which consecutive uses of the storage may delay the next write.
 const USES_TIME: Duration = Duration::from_millis(1);
 
@@ -129,15 +112,12 @@ impl Disk {
         transport: Arc<dyn Transport>,
         snapshots: SnapshotAccess,
         clock: Clock,
-        DiskSettings { log_limit, executor, heartbeat_interval }: DiskSettings<'_>,
+        log_limit: LogLimit,
     ) -> std::io::Result<Self> {
         let is_inline = storage.is_instant();
-        // A write must not hold up other groups, or other nodes that share the thread.
-        let executor = executor.downgrade().filter(|_| !is_inline && !registry.is_host);
         let shared = Arc::new(Shared {
             jobs: Queue::new(),
             is_inline,
-            loan: executor.map(|executor| Loan::new(executor, heartbeat_interval)),
             is_stopping: AtomicBool::new(false),
             has_reserve: AtomicBool::new(true),
             state: Arc::new(DiskState {
@@ -146,7 +126,7 @@ impl Disk {
                 moved: Mutex::default(),
             }),
         });
-        let worker = Box::new(Worker {
+        let mut worker = Box::new(Worker {
             storage,
             snapshots,
             shared: Arc::clone(&shared),
@@ -155,9 +135,6 @@ impl Disk {
             clock,
             next_space_check: (Time::ZERO, 0),
             log_limit,
-            write_time: Duration::ZERO,
-            has_written: false,
-            has_failed: false,
         });
         let worker = if is_inline {
             WorkerMode::Inline(worker)
@@ -210,16 +187,6 @@ impl Disk {
         }
     }
 
-    /// Like [`Executor::run`], and does the writes that are left to this thread.
-    pub(crate) fn run_with_writes<T: Send + 'static>(
-        &self,
-        executor: &Executor,
-        task: impl Future<Output = T> + Send + 'static,
-    ) -> T {
-        let Some(loan) = &self.shared.loan else { return executor.run(task) };
-        loan.run(executor, executor.handle().spawn(task)).expect("the task is never aborted")
-    }
-
     pub(crate) fn state(&self) -> Arc<DiskState> {
         Arc::clone(&self.shared.state)
     }
@@ -248,16 +215,8 @@ impl GroupDisk {
         self.disk.shared.is_inline
     }
 
-    /// Submits a write. With `is_idle`, the host thread has the time to do it.
-    pub(crate) fn write(&self, persist: Persist, is_idle: bool) {
+    pub(crate) fn write(&self, persist: Persist) {
         self.submitter.inputs.begin_write();
-        let left = match &self.disk.shared.loan {
-            Some(loan) if is_idle && is_small(&persist) && self.submitter.appends(&persist) => {
-                loan.begin(&self.submitter, persist)
-            }
-            Some(_) | None => Some(persist),
-        };
-        let Some(persist) = left else { return };
         let (job, shared) = (Job::Write(Arc::clone(&self.submitter), persist), &self.disk.shared);
         match self.disk.registry.crowded_wakes().filter(|_| !shared.is_inline) {
             Some(wakes) => {
@@ -315,12 +274,6 @@ fn take_writes(jobs: &mut Vec<Job>) -> Vec<(Arc<Submitter>, Persist)> {
     due.filter_map(write).collect()
 }
 
-fn is_small(persist: &Persist) -> bool {
-    let entries = persist.entries();
-    entries.len() <= SMALL_WRITE.0
-        && entries.iter().map(|entry| entry.payload.cost()).sum::<u64>() <= SMALL_WRITE.1
-}
-
 impl Submitter {
     /// Whether a write only appends entries after the end of the log. It may overtake loads then.
     fn appends(&self, persist: &Persist) -> bool {
@@ -328,14 +281,6 @@ impl Submitter {
         let is_behind = |first: &Entry| last > 0 && first.id.index.get() > last;
         persist.base().is_none() && persist.entries().first().is_none_or(is_behind)
     }
-}
-
-/// Writes that are durable, and whose groups do not know that yet.
-struct Writes {
-    submitters: Vec<Arc<Submitter>>,
-    bases: Vec<Option<SnapshotId>>,
-    written: Vec<Written>,
-    at: Time,
 }
 
 struct Worker {
@@ -349,33 +294,15 @@ struct Worker {
     /// The time, and the count of written bytes, at which the free space is checked next.
     next_space_check: (Time, u64),
     log_limit: LogLimit,
-    /// The time of the slowest write, which fades by a sixteenth with each later one.
-    write_time: Duration,
-    /// Whether there was a write since the disk thread last went to sleep.
-    has_written: bool,
-    /// Whether a write on the host thread has failed.
-    has_failed: bool,
 }
 
 impl Worker {
-    fn run(mut self: Box<Self>) {
-        let shared = Arc::clone(&self.shared);
+    fn run(&mut self) {
         let mut wait = self.check_free_space();
         let mut jobs = Vec::new();
         loop {
             let mut new = Vec::new();
-            let may_lend = std::mem::take(&mut self.has_written) && self.is_quick();
-            match &shared.loan {
-                _ if !jobs.is_empty() => shared.jobs.take(&mut new, Duration::ZERO),
-                Some(loan) if may_lend => {
-                    self =
-                        loan.during(self, || shared.jobs.take(&mut new, wait.min(loan.time_max)));
-                }
-                Some(_) | None => shared.jobs.take(&mut new, wait),
-            }
-            if self.has_failed {
-                break;
-            }
+            self.shared.jobs.take(&mut new, if jobs.is_empty() { wait } else { Duration::ZERO });
             jobs.append(&mut new);
             match self.run_batch(&mut jobs) {
                 Ok((true, due)) => {
@@ -484,24 +411,7 @@ impl Worker {
             .into_iter()
             .map(|(submitter, persist)| (Arc::clone(&submitter), (submitter.group, persist)))
             .unzip();
-        let began = self.clock.now();
         self.wait_for_space(&batch)?;
-        let writes = self.persist(submitters, batch, began)?;
-        self.report(writes);
-        let moved = &self.shared.state.moved;
-        let more = self.log_limit.move_some(&mut *self.storage, &self.registry)?;
-        if !more.is_empty() {
-            moved.lock().extend(more);
-        }
-        Ok(())
-    }
-
-    fn persist(
-        &mut self,
-        submitters: Vec<Arc<Submitter>>,
-        batch: Vec<(GroupId, Persist)>,
-        began: Time,
-    ) -> Result<Writes, StorageError> {
         let bases: Vec<_> = batch.iter().map(|(_, persist)| snapshot_of(persist)).collect();
         for (submitter, (_, persist)) in submitters.iter().zip(&batch) {
             if let Some(last) = persist.entries().last() {
@@ -510,20 +420,11 @@ impl Worker {
         }
         let written = write(&mut *self.storage, batch)?;
         let at = self.clock.now();
-        self.write_time = at.since(began).max(self.write_time / 16 * 15);
-        self.has_written = true;
         let compacted = submitters.iter().zip(&bases).filter(|(_, base)| base.is_some());
         let compacted = compacted.map(|(submitter, _)| submitter.group);
         let moved = &self.shared.state.moved;
         self.log_limit.check(&*self.storage, compacted, &self.registry, &mut moved.lock());
         *self.shared.state.stats.lock() = self.storage.stats();
-        Ok(Writes { submitters, bases, written, at })
-    }
-
-    /// Sends the promises of writes, and passes the receipts to their groups. It does not call
-    /// the storage, which may block, because the host thread does this inside its runtime.
-    fn report(&self, writes: Writes) {
-        let Writes { submitters, bases, written, at } = writes;
         let (wakes, mut tasks) =
             (self.registry.wakes.get().filter(|_| written.len() > 1), Vec::new());
         for ((submitter, base), written) in submitters.into_iter().zip(bases).zip(written) {
@@ -546,5 +447,10 @@ impl Worker {
         if let Some(wakes) = wakes {
             wakes.now(tasks);
         }
+        let more = self.log_limit.move_some(&mut *self.storage, &self.registry)?;
+        if !more.is_empty() {
+            moved.lock().extend(more);
+        }
+        Ok(())
     }
 }

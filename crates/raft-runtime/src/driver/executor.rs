@@ -6,7 +6,6 @@
 
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Weak};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -39,18 +38,9 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
 #[derive(Debug)]
 pub(crate) enum Executor {
     /// A runtime for this node. Dropping it ends all its tasks.
-    Own(Option<Arc<Runtime>>),
+    Own(Option<Runtime>),
     /// A runtime shared by nodes of the same process, which another thread drives.
     Shared(Handle),
-}
-
-/// A reference to the runtime of a node that does not keep it alive.
-pub(crate) struct WeakExecutor(Weak<Runtime>);
-
-impl WeakExecutor {
-    pub(crate) fn upgrade(&self) -> Option<Executor> {
-        self.0.upgrade().map(|runtime| Executor::Own(Some(runtime)))
-    }
 }
 
 impl Executor {
@@ -62,14 +52,8 @@ impl Executor {
         }
     }
 
-    pub(crate) fn own(runtime: Runtime) -> Self {
-        Self::Own(Some(Arc::new(runtime)))
-    }
-
-    /// A reference through which another thread can drive the runtime; `None` if it is shared.
-    pub(crate) fn downgrade(&self) -> Option<WeakExecutor> {
-        let Self::Own(runtime) = self else { return None };
-        runtime.as_ref().map(|runtime| WeakExecutor(Arc::downgrade(runtime)))
+    pub(crate) const fn own(runtime: Runtime) -> Self {
+        Self::Own(Some(runtime))
     }
 
     /// Runs `work` in the context of the runtime: tasks that it spawns run there.
@@ -92,7 +76,7 @@ impl Executor {
         self.block_on(self.handle().spawn(task)).expect("the task is never aborted")
     }
 
-    /// Waits for a future. Meanwhile this thread drives the runtime, unless another one does.
+    /// Waits for a future. Meanwhile this thread drives the runtime, unless that is shared.
     pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         match self {
             Self::Own(runtime) => runtime.as_ref().expect(RUNTIME_EXISTS).block_on(future),
@@ -113,7 +97,7 @@ const RUNTIME_EXISTS: &str = "it is taken when this is dropped";
 impl Drop for Executor {
     fn drop(&mut self) {
         if let Self::Own(runtime) = self
-            && let Some(runtime) = runtime.take().and_then(Arc::into_inner)
+            && let Some(runtime) = runtime.take()
         {
             // This does not wait for DNS lookups that are still in progress.
             runtime.shutdown_background();

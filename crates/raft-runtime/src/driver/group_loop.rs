@@ -473,7 +473,7 @@ impl GroupLoop {
         while self.disk.is_ready()
             && let Some(persist) = self.node.take_persist()
         {
-            self.disk.write(persist, !self.is_loaded);
+            self.disk.write(persist);
         }
         while let Some(job) = self.node.take_apply() {
             match job {

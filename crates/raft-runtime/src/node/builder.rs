@@ -279,9 +279,9 @@ fn run(
 ) -> Result<oneshot::Receiver<Result<(), Halted>>, StartError> {
     let (sender, result) = oneshot::channel();
     spawn_host(move || {
-        let (group, outcome) = resources.disk.run_with_writes(&executor, async {
+        let (group, outcome) = executor.run(async {
             let (group, outcome) = group.run_guarded().await;
-            // The host thread may hang in a write, and new callers must not wait for it.
+            // The disk may hang while the node closes, and new callers must not wait for it.
             group.refuse_queued(group.inputs.close());
             (group, outcome)
         });

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 use crate::clock::Clock;
 use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::comparisons::Comparisons;
-use crate::driver::disk_thread::{Disk, DiskSettings};
+use crate::driver::disk_thread::Disk;
 use crate::driver::executor::Executor;
 use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, Spacing, Watch};
 use crate::driver::log_limit::LogLimit;
@@ -108,11 +108,7 @@ impl Resources {
             Arc::clone(&transport),
             access.clone(),
             opened.clock,
-            DiskSettings {
-                log_limit,
-                executor: &executor,
-                heartbeat_interval: config.heartbeat_interval,
-            },
+            log_limit,
         )
         .map_err(system)?;
         let pool = Pool::new(executor.handle().clone()).map_err(system)?;
@@ -279,7 +275,7 @@ pub(crate) fn close_group(
     if end.outcome.is_ok() {
         group.node.persist_commit_index();
         if let Some(persist) = group.node.take_persist() {
-            group.disk.write(persist, false);
+            group.disk.write(persist);
         }
     }
     let left = group.inputs.close();

@@ -1,23 +1,20 @@
-//! A node with little to do writes on its host thread: what that costs, and what happens if the
-//! disk stalls, fails or fills up during such a write.
+//! What a command costs in calls to the disk, and what happens if one fails or finds it full.
 
 use std::io::{self, IoSlice};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use raft_runtime::{
-    Consistency, FileOptions, FileStorage, Halted, InMemoryStateMachine, Outcome, Raft, RaftConfig,
-    RoleName,
+    FileOptions, FileStorage, Halted, InMemoryStateMachine, Outcome, Raft, RaftConfig,
 };
 use raft_storage::disk::{Disk, DiskFile, DiskLock, Environment, MemoryDisk, OpenMode};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-/// What happens to the next write of the host thread, and to all writes after it.
+/// What happens to the next write, and to all writes after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trap {
-    Stall,
     Fail,
     Panic,
     Full,
@@ -27,21 +24,16 @@ enum Trap {
 struct Calls {
     trap: Option<Trap>,
     is_trapped: bool,
-    host_writes: u64,
-    host_syncs: u64,
-    other_syncs: u64,
+    writes: u64,
+    syncs: u64,
     space_checks: u64,
 }
 
 /// A disk in memory, which is quick on any machine, and counts its calls.
 #[derive(Clone, Default)]
-struct Watched(Arc<(MemoryDisk, Mutex<Calls>, Condvar)>);
+struct Watched(Arc<(MemoryDisk, Mutex<Calls>)>);
 
 struct WatchedFile(Box<dyn DiskFile>, Watched);
-
-fn is_host() -> bool {
-    std::thread::current().name() == Some("raft-host")
-}
 
 impl Watched {
     fn calls(&self) -> MutexGuard<'_, Calls> {
@@ -50,13 +42,12 @@ impl Watched {
 
     fn is_trapped(&self, trap: Trap) -> bool {
         let mut calls = self.calls();
-        calls.is_trapped |= calls.trap == Some(trap) && is_host();
+        calls.is_trapped |= calls.trap == Some(trap);
         calls.is_trapped && calls.trap == Some(trap)
     }
 
     fn mend(&self) {
         self.calls().trap = None;
-        self.0.2.notify_all();
     }
 }
 
@@ -96,7 +87,7 @@ impl DiskFile for WatchedFile {
         self.0.read_at(buffer, offset)
     }
     fn write_at(&mut self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
-        self.1.calls().host_writes += u64::from(is_host());
+        self.1.calls().writes += 1;
         self.0.write_at(buffers, offset)
     }
     fn sync_data(&mut self) -> io::Result<()> {
@@ -104,18 +95,13 @@ impl DiskFile for WatchedFile {
         if self.1.is_trapped(Trap::Fail) {
             return Err(io::Error::other("the disk is broken"));
         }
-        if self.1.is_trapped(Trap::Stall) {
-            drop(self.1.0.2.wait_while(self.1.calls(), |calls| calls.trap.is_some()).unwrap());
-        }
-        let mut calls = self.1.calls();
-        *(if is_host() { &mut calls.host_syncs } else { &mut calls.other_syncs }) += 1;
+        self.1.calls().syncs += 1;
         Ok(())
     }
     fn allocate_zeroed(&mut self, bytes: u64) -> io::Result<()> {
         let mut calls = self.1.calls();
         if calls.trap == Some(Trap::Full) {
-            // The first refusal is of zeros for later writes; one of these then finds no space.
-            calls.is_trapped |= is_host();
+            calls.is_trapped = true;
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.0.allocate_zeroed(bytes)
@@ -128,7 +114,7 @@ impl DiskFile for WatchedFile {
     }
 }
 
-/// Starts nodes that speak TCP, so that each has a host thread of its own. The leader is first.
+/// Starts nodes that speak TCP, with the leader first.
 async fn start(count: u64) -> Vec<(Raft, Watched)> {
     let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
     let addresses: Vec<_> = listeners.into_iter().map(|it| it.local_addr().unwrap()).collect();
@@ -159,7 +145,7 @@ fn light_load() -> Interval {
     load
 }
 
-/// Proposes, without waiting for answers, until a write of the host thread runs into the trap.
+/// Proposes, without waiting for answers, until a write runs into the trap.
 async fn run_into(trap: Trap, (node, disk): &(Raft, Watched)) {
     disk.calls().trap = Some(trap);
     let mut load = light_load();
@@ -178,9 +164,9 @@ async fn stop(nodes: Vec<(Raft, Watched)>) {
 
 /// The least that a command needs is a write and a sync on each member, and entries, an
 /// acknowledgement and the commit index between the leader and each follower. A pause of the
-/// machine passes writes to the disk thread for a while, so one undisturbed series is enough.
+/// machine joins commands, so one undisturbed series is enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lone_command_costs_each_member_one_write_and_one_sync_and_no_other_thread() {
+async fn a_lone_command_costs_each_member_one_write_and_one_sync() {
     const COMMANDS: u64 = 10;
     let (nodes, mut load) = (start(3).await, light_load());
     let leader = &nodes[0].0;
@@ -200,8 +186,7 @@ async fn a_lone_command_costs_each_member_one_write_and_one_sync_and_no_other_th
         }
         seen = nodes.iter().map(|(_, disk)| *disk.calls()).collect();
         let is_least = |calls: &Calls| {
-            (calls.host_writes, calls.host_syncs, calls.other_syncs) == (COMMANDS, COMMANDS, 0)
-                && calls.space_checks <= 2
+            (calls.writes, calls.syncs) == (COMMANDS, COMMANDS) && calls.space_checks <= 2
         };
         // The series lasts for one heartbeat, or two.
         if seen.iter().all(is_least) && sent() - before <= 2 * (2 * COMMANDS + 2) {
@@ -212,24 +197,7 @@ async fn a_lone_command_costs_each_member_one_write_and_one_sync_and_no_other_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_host_thread_hangs_in_a_write_serves_and_steps_down() {
-    let nodes = start(3).await;
-    let ((leader, disk), (follower, _)) = (&nodes[0], &nodes[1]);
-    run_into(Trap::Stall, &nodes[0]).await;
-    while follower.propose("key\0meanwhile").await.is_err() {}
-    // The main loop of the old leader has to run for this, and the disk still hangs.
-    let follows = |status: &raft_runtime::Status| {
-        status.role == RoleName::Follower && status.leader.is_some()
-    };
-    leader.status().wait_for(follows).await.unwrap();
-    disk.mend();
-    while leader.propose("other\0after").await.is_err() {}
-    assert_eq!(leader.read(Consistency::Linearizable, "other").await.unwrap(), "after");
-    stop(nodes).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_error_or_a_panic_in_a_write_of_the_host_thread_stops_the_node() {
+async fn an_error_or_a_panic_in_a_write_stops_the_node() {
     for trap in [Trap::Fail, Trap::Panic] {
         let nodes = start(1).await;
         run_into(trap, &nodes[0]).await;
