@@ -39,7 +39,6 @@ use crate::member::state_machine::Machine;
 pub mod drill;
 mod etcd;
 mod point;
-mod prefetch;
 mod replay;
 
 /// The help of `raftd restore`.

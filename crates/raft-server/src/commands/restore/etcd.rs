@@ -15,7 +15,6 @@ use raft_etcd::{
 };
 use raft_kv::{AuthChange, AuthStore, Import, Imported, ImportedPut, KvStore, PasswordHash};
 
-use super::prefetch::for_each_prefetched;
 use super::replay::Replay;
 use super::{RestoreError, RestoreOptions};
 use crate::store::protobuf::access;
@@ -108,7 +107,7 @@ pub(super) fn read_member(options: &RestoreOptions) -> Result<TakenOver, Restore
 }
 
 /// Makes a store of a database.
-fn take_over<R: Read + Seek + Send>(
+fn take_over<R: Read + Seek>(
     options: &RestoreOptions,
     database: &mut Database<R>,
     contents: &Contents,
@@ -122,23 +121,20 @@ fn take_over<R: Read + Seek + Send>(
     }
     let (mut revision, mut gaps) = (0, Gaps::new(contents));
     let keys = database.bucket(bucket::KEY)?.ok_or(DatabaseError::Foreign)?;
-    let records = database.entries(&keys).map(|entry| {
+    for entry in database.entries(&keys) {
         let (key, value) = entry?;
         let (record, kv) = RecordKey::parse_entry(&key, value)?;
         let mvccpb::KeyValue { key, value, create_revision, version, lease, .. } = kv;
-        Ok(((record, ImportedPut { value: &[], create_revision, version, lease }), key, value))
-    });
-    for_each_prefetched(records, |(record, put), key, value| {
         revision = record.main;
-        let put = (!record.is_deletion).then_some(ImportedPut { value, ..put });
+        let put = ImportedPut { value: &value, create_revision, version, lease };
+        let put = (!record.is_deletion).then_some(put);
         // A record without a key only says that there is such a revision.
         let is_next = key.is_empty()
-            || import.change(key, record.main, put).map_err(|what| {
+            || import.change(&key, record.main, put).map_err(|what| {
                 invalid(bucket::KEY, format!("key \"{}\": {what}", key.escape_ascii()))
             })?;
-        gaps.take(record, key, is_next);
-        Ok::<_, DatabaseError>(())
-    })?;
+        gaps.take(record, &key, is_next);
+    }
     // Zero means that there was no compaction. Otherwise no read or watch may depend on the missing
     // history.
     let compacted = if gaps.whole_from() > 0 { gaps.whole_from() } else { -1 };
