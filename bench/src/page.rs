@@ -1,8 +1,7 @@
 //! `raft-bench report`: results of other commands as one page, for people.
 //!
 //! * The input is what `--json` printed; nothing is measured again.
-//! * The page is self-contained: the results are written into `page.html`, whose script draws them.
-//! * `page/markdown.rs` prints the same results as Markdown tables.
+//! * `page/markdown.rs` prints it as tables.
 
 mod figures;
 mod markdown;
@@ -24,7 +23,7 @@ pub(crate) struct Page {
     /// Results of other commands, as they print them with --json.
     #[arg(required = true)]
     results: Vec<PathBuf>,
-    /// Writes a page with plots that needs no other file.
+    /// Writes the tables as a web page.
     #[arg(long)]
     html: Option<PathBuf>,
     /// Writes tables as GitHub shows them.
@@ -85,17 +84,13 @@ fn headed(file: &str, result: &Value) -> Value {
     json!({ "title": title, "command": command, "machine": machine, "result": result })
 }
 
-/// Returns the page with these results. `<` is escaped so that no result can close its element.
 fn html(found: &[Value]) -> String {
-    let found = json!(found).to_string().replace('<', "\\u003c");
-    include_str!("page.html").replacen("RESULTS", &found, 1)
+    let tables = Markdown(found).to_string().replace('<', "&lt;");
+    format!("<!doctype html><meta charset=utf-8><title>raft-bench</title><pre>{tables}</pre>")
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-    use std::process::{Command, Stdio};
-
     use super::*;
 
     fn found() -> Value {
@@ -115,56 +110,14 @@ mod tests {
             "rows": [row(1, true), row(64, false)],
             "machine": { "cpus": 2, "cpu": "</script><script>" },
             "conditions": { "arguments": ["core", "--json"] },
-            "time_line": [{ "name": "ours", "points": [[0.0, 10.0], [0.1, 0.0]] }],
         });
         headed("core", &result)
     }
 
-    /// The page fetches nothing, and no result can close the script element that holds it.
     #[test]
-    fn a_page_needs_nothing_else() {
+    fn text_of_a_result_stays_text_in_a_page() {
         let page = html(&[found()]);
-        assert!(!page.contains("http"));
-        assert_eq!(page.matches("</script>").count(), 2);
-    }
-
-    /// In a browser the page has curves that join the rows whose names are numbers, says which
-    /// targets are met, and shows the text of results without interpreting markup.
-    #[test]
-    fn a_page_has_curves_and_shows_which_targets_are_met() {
-        let directory = tempfile::tempdir().unwrap();
-        let page = directory.path().join("page.html");
-        write(&page, &html(&[found()])).unwrap();
-        let mut browser = Command::new("chromium");
-        browser.args(["--headless", "--disable-gpu", "--dump-dom"]);
-        browser.args(["--disable-background-networking", "--no-first-run"]);
-        browser.arg(format!("--user-data-dir={}", directory.path().display()));
-        if rustix::process::geteuid().is_root() {
-            // Chromium refuses to be root in its sandbox.
-            browser.arg("--no-sandbox");
-        }
-        let drawn = match browser.arg(&page).stderr(Stdio::null()).output() {
-            Ok(output) => String::from_utf8(output.stdout).unwrap(),
-            Err(error) => {
-                let may_skip = std::env::var_os("RAFT_TESTS_NO_SKIPS").is_none_or(|it| it != "1");
-                assert!(may_skip, "RAFT_TESTS_NO_SKIPS=1 demands chromium: {error}");
-                // The test harness captures `eprintln!` of a passing test, but not this write.
-                _ = writeln!(std::io::stderr(), "SKIPPED: no browser draws the page: {error}");
-                return;
-            }
-        };
-        let (_, drawn) = drawn.split_once("<main>").expect("the page has a main part");
-        let (drawn, _) = drawn.split_once("</main>").expect("it ends");
-        for wanted in [
-            "Rate by clients",
-            "Through a failover",
-            "1 of 2 targets met",
-            "missed <small>≥ 1.2</small>",
-            "&lt;b&gt;other&lt;/b&gt;",
-        ] {
-            assert!(drawn.contains(wanted), "{wanted} is missing: {drawn}");
-        }
-        assert!(!drawn.contains("<b>other") && !drawn.contains("<script"), "{drawn}");
+        assert!(page.contains("64 clients, rate") && !page.contains("<script"), "{page}");
     }
 
     /// Tables have the form of those in the documentation.
