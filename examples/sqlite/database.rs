@@ -4,15 +4,22 @@ use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 
 use raft_runtime::database::Database;
+use raft_runtime::port::Checksum;
 use raft_runtime::{
     Bytes, FatalError, SnapshotCursor, SnapshotError, SnapshotItems, SnapshotSource,
 };
 use rusqlite::{Connection, MAIN_DB};
 use tempfile::NamedTempFile;
 
-use crate::statements::{Answer, Statement, admit, execute};
+use crate::statements::{Answer, Statement, admit, execute, texts};
 
 type Result<T> = std::result::Result<T, FatalError>;
+
+const PUT_RECORD: &str = "REPLACE INTO raft_records VALUES (?, ?)";
+const DELETE_RECORD: &str = "DELETE FROM raft_records WHERE key = ? AND ? IS NULL";
+const TABLES: &str = "SELECT format('SELECT * FROM \"%w\" NOT INDEXED', name) FROM sqlite_schema \
+    WHERE type = 'table' AND name != 'raft_records' ORDER BY name";
+const POSITION: &str = "SELECT hex(max(value)) FROM raft_records WHERE key = 0";
 
 pub(crate) struct Sqlite(Connection, PathBuf);
 
@@ -44,19 +51,17 @@ impl Database for Sqlite {
         Ok(rows.collect::<rusqlite::Result<_>>()?)
     }
     fn apply(&mut self, statement: Statement) -> Result<Answer> {
-        Ok(execute(self.transaction()?, &statement)?)
+        // Inside of a transaction, SQLite keeps a part of some statements that fail.
+        self.transaction()?.execute_batch("SAVEPOINT s")?;
+        let answer = execute(&self.0, &statement)?;
+        let end = if answer.is_ok() { "RELEASE s" } else { "ROLLBACK TO s; RELEASE s" };
+        Ok(self.0.execute_batch(end).map(|()| answer)?)
     }
     fn commit(&mut self, records: &[(u64, Option<Bytes>)], _sync: bool) -> Result<()> {
         let db = self.transaction()?;
         for (key, value) in records {
-            match value.as_deref() {
-                Some(it) => db
-                    .prepare_cached("REPLACE INTO raft_records VALUES (?, ?)")?
-                    .execute((key, it))?,
-                None => {
-                    db.prepare_cached("DELETE FROM raft_records WHERE key = ?")?.execute([key])?
-                }
-            };
+            let sql = if value.is_some() { PUT_RECORD } else { DELETE_RECORD };
+            db.prepare_cached(sql)?.execute((key, value.as_deref()))?;
         }
         // An import is one transaction here, so no commit has to be synced before another.
         Ok(db.execute_batch("COMMIT")?)
@@ -64,7 +69,18 @@ impl Database for Sqlite {
     fn view(&self) -> Result<Connection> {
         let db = Connection::open(&self.1)?;
         db.execute_batch("PRAGMA query_only = 1; BEGIN")?;
-        Ok(db.query_row("PRAGMA schema_version", [], |_| Ok(())).map(|()| db)?)
+        let at = |db: &Connection| db.query_row(POSITION, [], |row| row.get::<_, String>(0));
+        let is_same = at(&db)? == at(&self.0)?;
+        is_same.then_some(db).ok_or_else(|| FatalError::new("the file was exchanged: move it away"))
+    }
+    fn fingerprint(view: Connection) -> Result<Option<u64>> {
+        let mut hash = Checksum::of(&[]);
+        for select in view.prepare(TABLES)?.query_map([], texts)? {
+            for row in view.prepare(&select?[0])?.query_map([], texts)? {
+                hash = hash.extend(row?.join("\0").as_bytes());
+            }
+        }
+        Ok(Some(hash.get().into()))
     }
     fn export(view: Connection) -> Result<Box<dyn SnapshotSource>> {
         let mut copy = NamedTempFile::with_prefix(view.path().unwrap_or_default())?;

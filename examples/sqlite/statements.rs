@@ -29,7 +29,9 @@ pub(crate) fn admit(copy: &Connection) -> Result<(), FatalError> {
     let schema = "SELECT group_concat(sql, ' ') FROM sqlite_schema WHERE name != 'raft_records'";
     let schema: Option<String> = copy.query_row(schema, [], |row| row.get(0))?;
     check_words(&schema.unwrap_or_default()).map_err(FatalError::new)?;
-    if copy.query_row("PRAGMA page_size", [], |row| row.get::<_, u32>(0))? != 4096 {
+    if copy.query_row("PRAGMA encoding", [], |row| row.get::<_, String>(0))? != "UTF-8" {
+        return Err(FatalError::new("the backup is in UTF-16: dump it into a new database"));
+    } else if copy.query_row("PRAGMA page_size", [], |row| row.get::<_, u32>(0))? != 4096 {
         copy.execute_batch("PRAGMA journal_mode = OFF; PRAGMA page_size = 4096; VACUUM")?;
     }
     Ok(())
@@ -50,10 +52,6 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
         if statement.readonly() && statement.column_count() == 0 && !is_schema {
             return Ok(Err("a replicated statement has to write or to return rows".to_owned()));
         }
-        // A cached statement learns of a changed table only when it runs.
-        let texts = |row: &Row<'_>| {
-            (0..row.as_ref().column_count()).map(|it| row.get_ref(it).map(text)).collect()
-        };
         statement.query_map(params_from_iter(parameters), texts)?.collect::<Result<_, _>>().map(Ok)
     });
     match rows.as_ref().err().and_then(Error::sqlite_error_code) {
@@ -64,11 +62,13 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
     }
 }
 
-fn text(value: ValueRef<'_>) -> String {
-    match value {
+pub(crate) fn texts(row: &Row<'_>) -> rusqlite::Result<Vec<String>> {
+    let text = |value| match value {
         ValueRef::Null => "NULL".to_owned(),
         ValueRef::Integer(it) => it.to_string(),
         ValueRef::Real(it) => it.to_string(),
         ValueRef::Text(it) | ValueRef::Blob(it) => String::from_utf8_lossy(it).into_owned(),
-    }
+    };
+    // A cached statement learns of a changed table only when it runs, so the row is asked.
+    (0..row.as_ref().column_count()).map(|it| row.get_ref(it).map(text)).collect()
 }

@@ -68,6 +68,46 @@ fn a_statement_that_had_nothing_to_do_has_its_effect_when_it_is_repeated() {
 }
 
 #[test]
+fn a_statement_that_fails_half_way_changes_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut db = Sqlite::open(directory.path().join("db")).unwrap();
+    let mut run = |sql: &str| db.apply((sql.to_owned(), Vec::new())).unwrap();
+    run("CREATE TABLE t (n INTEGER) STRICT").unwrap();
+    run("INSERT INTO t VALUES (100), (101)").unwrap();
+    run("UPDATE t SET n = n * 1.5").unwrap_err();
+    assert_eq!(run("SELECT n FROM t").unwrap(), [["100"], ["101"]]);
+}
+
+#[test]
+fn a_file_that_takes_the_place_of_an_open_one_gives_no_view() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("data/db");
+    std::fs::create_dir(directory.path().join("data")).unwrap();
+    let mut db = Sqlite::open(path.clone()).unwrap();
+    db.commit(&[(0, Some("position".into()))], false).unwrap();
+    db.view().unwrap();
+    std::fs::rename(directory.path().join("data"), directory.path().join("old")).unwrap();
+    std::fs::create_dir(directory.path().join("data")).unwrap();
+    drop(Sqlite::open(path).unwrap());
+    assert!(db.view().is_err());
+}
+
+#[test]
+fn the_fingerprint_tells_rows_apart_that_have_the_same_bytes_and_ignores_the_records() {
+    let directory = tempfile::tempdir().unwrap();
+    let [one, same, other] =
+        [(1, "70), (30"), (2, "70), (30"), (3, "30), (70")].map(|(n, rows)| {
+            let mut db = Sqlite::open(directory.path().join(n.to_string())).unwrap();
+            for sql in ["CREATE TABLE t (n)".to_owned(), format!("INSERT INTO t VALUES ({rows})")] {
+                db.apply((sql, Vec::new())).unwrap().unwrap();
+            }
+            db.commit(&[(n, Some("record".into()))], false).unwrap();
+            Sqlite::fingerprint(db.view().unwrap()).unwrap().unwrap()
+        });
+    assert!(one == same && one != other);
+}
+
+#[test]
 fn a_backup_may_have_other_pages_but_no_schema_that_undoes_a_batch() {
     let directory = tempfile::tempdir().unwrap();
     let machine = |name: &str, sql: &str| {
