@@ -247,7 +247,7 @@ impl Applier {
     /// history. A state that refuses does not have it.
     #[doc(hidden)]
     pub fn cut(&mut self, id: EntryId, new: GroupId, at: &[u8]) -> Result<(), FatalError> {
-        // The later split proves that the earlier one has ended.
+        // The caller knows that the earlier split was committed, so the later one proves its end.
         if self.splits.pending.is_some() {
             self.drop_part()?;
         }

@@ -51,7 +51,7 @@ impl Splits {
         ids.iter().copied().find(|id| self.claimant(*id).is_some())
     }
 
-    fn claimant(&mut self, id: GroupId) -> Option<GroupId> {
+    pub(super) fn claimant(&mut self, id: GroupId) -> Option<GroupId> {
         self.claims.retain(|_, (_, until)| Instant::now() < *until);
         let pending = self.pending.iter().find(|(_, it)| it.new == id).map(|(old, _)| *old);
         pending.or_else(|| self.claims.get(&id).map(|(old, _)| *old))

@@ -254,7 +254,7 @@ impl Operation {
     }
 
     /// Names nodes that are gone, so that the operation does not wait for them. It cannot see a
-    /// group that only these nodes have.
+    /// group that only these nodes have, and gives them no replicas.
     pub fn without(mut self, lost: impl IntoIterator<Item = NodeId>) -> Self {
         self.lost.extend(lost);
         self

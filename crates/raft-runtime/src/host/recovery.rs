@@ -40,9 +40,13 @@ impl GroupHost {
             (old.history().map(History::id), step.check(id, &old, &self.catalog())?);
         let beginning =
             Beginning::of_survivor((id, self.id()), (&old, before), &step, &self.catalog());
-        let state = move |host: &Self, _: &mut Beginning| {
+        let known: Vec<_> = self.catalog().splits(id).into_iter().cloned().collect();
+        let state = move |host: &Self, beginning: &mut Beginning| {
             let mut state = host.replay(id)?;
-            let cut = cuts.iter().try_for_each(|it| state.cut(it.id, it.new, &it.at));
+            let pending = state.pending_split().map(|it| it.1);
+            let may_cut = beginning.compare_log(state.last_split(), pending, &known);
+            let mut cuts = cuts.iter().filter(|_| may_cut);
+            let cut = cuts.try_for_each(|it| state.cut(it.id, it.new, &it.at));
             cut.map(|()| state).map_err(|error| StartError::Snapshot(error.to_string()))
         };
         let begun = self.begin_history(id, beginning, Origin::Group(before), state).await;

@@ -42,7 +42,14 @@ impl Backup {
             BeforeRestore::Begins(beginning, splits) => (beginning, splits),
         };
         let mut state = *state.take().expect("it is written once");
-        let checked = move |_: &GroupHost, beginning: &mut Beginning| {
+        let is_unborn = planner.survey.catalog.source_of(id).is_none();
+        let source = planner.survey.source_of(id).map(|it| it.0);
+        let checked = move |host: &GroupHost, beginning: &mut Beginning| {
+            // The split would take this history for its group, and drop the only copy of the part.
+            let source = source.or_else(|| host.inner.splits.lock().claimant(id));
+            if let Some(group) = source.filter(|_| is_unborn) {
+                return Err(StartError::Splits { group, new: id });
+            }
             let parts = beginning.compare_parts(&splits, |it| {
                 !keeps_parts && state.check_split(it.new, &it.at).is_ok()
             });
@@ -64,7 +71,7 @@ impl Backup {
                      that the old group kept, or restore it under the id of that group"
                 )))
             }
-            Err(error @ StartError::HasPart { .. }) => {
+            Err(error @ (StartError::HasPart { .. } | StartError::Splits { .. })) => {
                 Self::Failed(OperationError::Invalid(error.to_string()))
             }
             Err(error) => {

@@ -536,6 +536,16 @@ async fn the_deletion_of_a_group_that_once_had_a_second_history_does_not_stop_it
     cluster.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_does_not_take_an_id_that_a_split_has_claimed() {
+    let (cluster, new) = (Cluster::new(1, 1).await, GroupId::new(9));
+    // A split that the state refuses keeps its claim for a while, as one that is slow does.
+    in_time(cluster[1].split(ID, new, "absent")).await.unwrap_err();
+    let refused = in_time(cluster[1].restore_group(new, nodes(&[1]), backup("b"))).await;
+    assert!(matches!(refused, Err(OperationError::Invalid(_))), "{refused:?}");
+    cluster.end().await;
+}
+
 /// Runs an operation until it says that it waits for this node.
 async fn await_silence(operation: Operation, id: u64) {
     let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
-use raft_core::{EntryId, GroupId, History, HistoryId, Membership, NodeId};
+use raft_core::{EntryId, GroupId, History, HistoryId, Index, Membership, NodeId};
 
 pub use self::standing::Standing;
 use super::Replica;
@@ -78,6 +78,9 @@ pub struct Replacement {
     pub upto: EntryId,
     /// Whether the new history continues from that entry, and so has applied the splits up to it.
     pub continues: bool,
+    /// The last split that it has applied. A log that ends with entries which were never committed
+    /// may lack a split before `upto` (Figure 8).
+    pub last_split: Index,
     /// The groups of the other known splits, each with whether the new history has its part.
     pub parts: Vec<(GroupId, bool)>,
     /// What a restore knew to be over: the ended histories of its group, and those of other groups
@@ -91,7 +94,8 @@ impl Replacement {
         let is_old = split.history == self.old
             || split.is_of_first && self.old == Some(FIRST_HISTORY)
             || split.history.is_some_and(|it| self.outlasts.contains(&it));
-        known.map_or(is_old && (!self.continues || split.id > self.upto), |it| it.1)
+        let is_missed = split.id > self.upto || split.id.index > self.last_split;
+        known.map_or(is_old && (!self.continues || is_missed), |it| it.1)
     }
 }
 

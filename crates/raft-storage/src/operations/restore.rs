@@ -13,7 +13,7 @@ use super::recovery::{highest, resume, stop_all};
 use super::{
     ALL, Catalog, Fact, GroupFact, Place, Planner, Replacement, SplitFact, Standing, Survive, Task,
 };
-use crate::FIRST;
+use crate::{FIRST, Split};
 
 const TERM_GAP_MAX: u64 = 10_000;
 
@@ -27,6 +27,7 @@ pub struct Beginning {
     /// The histories that it replaces, each with its last entry.
     replaces: BTreeMap<Option<HistoryId>, EntryId>,
     continues: bool,
+    last_split: Index,
     parts: Vec<(GroupId, bool)>,
     outlasts: Vec<HistoryId>,
     pub keeps_copy: bool,
@@ -56,6 +57,7 @@ impl Beginning {
             above: step.above,
             replaces: [(history, step.last)].into(),
             continues: true,
+            last_split: ALL,
             parts: missed.map(|it| (it.new, !step.cuts.contains(&it.new))).collect(),
             outlasts: Vec::new(),
             keeps_copy: step.keeps_copy,
@@ -65,6 +67,25 @@ impl Beginning {
     /// Whether the operation has seen the history that its node has now.
     pub fn knows(&self, history: Option<HistoryId>) -> bool {
         history.is_none() || self.replaces.contains_key(&history)
+    }
+
+    /// Notes the splits that the log of a survivor has, and returns whether it may drop the parts of
+    /// those that it has missed. A pending split that is not `known` may never have been committed,
+    /// so its part may have the only copy of some keys. Then the other groups stop as orphans.
+    pub fn compare_log(
+        &mut self,
+        last_split: Index,
+        pending: Option<&Split>,
+        known: &[SplitFact],
+    ) -> bool {
+        let is_known = |own: &Split| known.iter().any(|it| (it.new, &it.at) == (own.new, &own.at));
+        let unknown = pending.filter(|it| !is_known(it));
+        self.last_split = unknown.map_or(last_split, |it| it.after);
+        if let Some(split) = unknown {
+            self.parts.iter_mut().for_each(|it| it.1 = true);
+            self.parts.push((split.new, false));
+        }
+        unknown.is_none()
     }
 
     /// Notes which parts of the splits a backup `has`. Fails with the first group that would serve
@@ -86,8 +107,8 @@ impl Beginning {
     /// The facts that a node stores before it writes the history `by`.
     pub fn facts(&self, id: GroupId, by: HistoryId) -> impl Iterator<Item = Fact> {
         self.replaces.iter().map(move |(old, upto)| {
-            let Self { continues, parts, outlasts, .. } = self.clone();
-            let it = Replacement { old: *old, by, upto: *upto, continues, parts, outlasts };
+            let (Self { continues, last_split, parts, outlasts, .. }, old) = (self.clone(), *old);
+            let it = Replacement { old, by, upto: *upto, continues, last_split, parts, outlasts };
             Fact::Group(id, GroupFact::Replaces(Box::new(it)))
         })
     }
@@ -151,6 +172,7 @@ impl Planner<'_> {
             above: highest(&group),
             replaces,
             continues: false,
+            last_split: ALL,
             parts: splits.iter().map(|it| (it.new, false)).collect(),
             outlasts: catalog
                 .ends(id)
@@ -235,19 +257,19 @@ impl Planner<'_> {
         let is_replaced =
             |node| matches!(group.retired.get(node), Some((_, Standing::Replaced { .. })));
         let current = known.filter(|(node, _)| !is_replaced(*node));
-        let mut histories: Vec<_> = current.map(|(_, it)| it.history()).collect();
-        // An end at `ALL` disowns every other history, so one that was only heard of ends below it.
-        let has_seen = histories.iter().any(Option::is_some);
-        let unseen_upto = if has_seen { Index::new(ALL.get() - 1) } else { ALL };
-        if !histories.is_empty() && !has_seen && unseen.is_empty() {
+        let mut histories: Vec<_> = current.map(|(_, it)| it.history()).chain(unseen).collect();
+        if !histories.is_empty() && histories.iter().all(Option::is_none) {
             histories.push(Some(FIRST_HISTORY));
         }
-        let ended = |(history, index)| {
+        // An end at `ALL` disowns all other histories, so those beside a current one end below it.
+        let is_current = |history| group.replicas.values().any(|it| it.history() == history);
+        let ended = |history| {
+            let is_beside = group.history().is_some() && !is_current(history);
+            let index = Index::new(ALL.get() - u64::from(is_beside));
             let upto = EntryId::new(Term::new(u64::MAX), index);
             Fact::Group(id, GroupFact::Ended { history, upto, keeps_copy: self.keeps_copies })
         };
-        let unseen = unseen.into_iter().map(|it| (it, unseen_upto));
-        Ok(histories.into_iter().map(|it| (it, ALL)).chain(unseen).map(ended).collect())
+        Ok(histories.into_iter().map(ended).collect())
     }
 
     /// Discards the replicas of a group whose end is recorded.

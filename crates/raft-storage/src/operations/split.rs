@@ -104,6 +104,14 @@ impl Cut {
             }
             (Some(_), _) => waits(format!("group {new} has not begun")),
             (None, _) if !catalog.of(*new).is_empty() => Err(self.taken()),
+            (None, _) if source.is_none() && catalog.source_of(*new).is_some() => {
+                let has_part = catalog.regained_parts(*old, group.history()).contains(new);
+                if is_recorded && !has_part {
+                    waits(format!("no member of group {new} answers"))
+                } else {
+                    Err(self.taken())
+                }
+            }
             (None, leader) => Ok(match (unsettled(group), leader) {
                 (None, Some(leader)) => SplitPlan::Ask(leader),
                 (task, _) => SplitPlan::Waits(task.expect("a settled group has a leader")),

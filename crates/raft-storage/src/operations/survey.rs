@@ -183,7 +183,8 @@ impl Survey {
             let has_data = |node| it.replicas.get(&node).is_some_and(|it| it.last != EntryId::ZERO);
             !it.membership.is_empty() && it.membership.has_quorum(has_data)
         };
-        let is_known = !self.catalog.of(id).is_empty() && !self.catalog.has_ended(id);
+        let has_facts = !self.catalog.of(id).is_empty() || self.catalog.source_of(id).is_some();
+        let is_known = has_facts && !self.catalog.has_ended(id);
         is_known && !self.groups.get(&id).is_some_and(is_at_hand)
             || self.unseen_histories(id).next().is_some()
     }

@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
-use raft_core::{GroupId, HistoryId, NodeId};
+use raft_core::{GroupId, HistoryId, Index, NodeId};
 
 use super::{Fact, GroupFact, Replacement, SplitFact};
 use crate::fields::{put_bytes, put_history, put_id, take_history, take_id};
@@ -80,6 +80,7 @@ impl GroupFact {
                 out.put_u128_le(it.by.get());
                 put_id(out, it.upto);
                 out.put_u8(it.continues.into());
+                put_varint(out, it.last_split.get());
                 put_varint(out, it.outlasts.len() as u64);
                 it.outlasts.iter().for_each(|it| out.put_u128_le(it.get()));
                 for (new, has_part) in &it.parts {
@@ -134,6 +135,7 @@ impl GroupFact {
                 by: history(it)?,
                 upto: take_id(it)?,
                 continues: it.byte("continues")? != 0,
+                last_split: Index::new(it.varint("last split")?),
                 outlasts: (0..it.count("histories", 16)?)
                     .map(|_| history(it))
                     .collect::<Result<_, _>>()?,

@@ -1,9 +1,9 @@
 //! What the facts of a catalog say of histories that no operation has seen.
 
-use raft_core::Member;
+use raft_core::{Member, Term};
 
 use super::*;
-use crate::operations::{ALL, Survey};
+use crate::operations::{ALL, Beginning, Cut, Survey, Survive};
 
 const OLD: GroupId = GroupId::new(1);
 const NEW: GroupId = GroupId::new(2);
@@ -13,7 +13,8 @@ fn restore(group: GroupId, [old, by]: [u128; 2], has_part: bool, outlasts: &[u12
     let (old, by) = (Some(HistoryId::new(old)), HistoryId::new(by));
     let parts = Vec::from_iter((group == OLD).then_some((NEW, has_part)));
     let outlasts = outlasts.iter().copied().map(HistoryId::new).collect();
-    let it = Replacement { old, by, upto: FIRST, continues: false, parts, outlasts };
+    let last_split = ALL;
+    let it = Replacement { old, by, upto: FIRST, continues: false, last_split, parts, outlasts };
     [GroupFact::Replaces(Box::new(it)), GroupFact::Begun(by)].map(|it| Fact::Group(group, it))
 }
 
@@ -94,6 +95,48 @@ fn a_source_that_has_not_read_its_log_may_have_the_keys_that_its_restore_took_ba
         Survey::new(BTreeMap::new(), groups, catalog.clone()).has_lost_keys(NEW)
     };
     assert_eq!([true, false].map(has_lost_keys), [true, false]);
+}
+
+/// The standing of the new group after a survivor of history 10 with this log has continued it,
+/// and whether the survivor may drop parts. The split has the entry `FIRST`.
+fn after_recovery(last: EntryId, last_split: Index, pending: Option<&Split>) -> (Standing, bool) {
+    let (mut catalog, by) = (Catalog::default(), HistoryId::new(11));
+    catalog.learn([split_of(10)]);
+    let step = Survive { last, above: last, cuts: vec![NEW], keeps_copy: true };
+    let old = (&Membership::default(), Some(HistoryId::new(10)));
+    let mut it = Beginning::of_survivor((OLD, NodeId::new(1).unwrap()), old, &step, &catalog);
+    let known: Vec<_> = catalog.splits(OLD).into_iter().cloned().collect();
+    let may_cut = it.compare_log(last_split, pending, &known);
+    catalog.learn(it.facts(OLD, by).chain([Fact::Group(OLD, GroupFact::Begun(by))]));
+    (catalog.standing(NEW, Some(HistoryId::new(20)), FIRST), may_cut)
+}
+
+#[test]
+fn a_survivor_with_a_later_term_in_the_place_of_a_split_makes_an_orphan_of_its_group() {
+    let later = EntryId::new(Term::new(9), FIRST.index);
+    assert_eq!(after_recovery(later, FIRST.index, None).0, Standing::Current);
+    assert_eq!(after_recovery(later, Index::ZERO, None).0, Standing::Orphan { old: OLD });
+}
+
+#[test]
+fn a_survivor_drops_no_part_while_it_holds_that_of_a_split_which_nobody_else_knows() {
+    let (history, membership) = (HistoryId::new(30), Membership::default());
+    let own = Split { new: NEW, at: Bytes::new(), history, membership, after: Index::ZERO };
+    assert_eq!(after_recovery(EntryId::ZERO, Index::ZERO, Some(&own)), (Standing::Current, true));
+    let other = Split { new: GroupId::new(5), ..own };
+    let kept = (Standing::Orphan { old: OLD }, false);
+    assert_eq!(after_recovery(EntryId::ZERO, Index::ZERO, Some(&other)), kept);
+}
+
+#[test]
+fn a_group_that_was_split_off_counts_although_no_node_shows_it() {
+    let mut catalog = Catalog::default();
+    catalog.learn([split_of(10)]);
+    let groups = [(OLD, [(NodeId::new(1).unwrap(), Replica::default())].into())].into();
+    let survey = Survey::new(BTreeMap::new(), groups, catalog);
+    assert!(survey.may_run_elsewhere(NEW));
+    let cut = Cut { old: OLD, new: NEW, at: "other".into() };
+    assert_eq!(cut.plan(&survey).unwrap_err(), cut.taken());
 }
 
 #[test]
