@@ -259,8 +259,9 @@ mod tests {
             let (first, end) = text.split_once("..").expect("a range such as 1000..2000");
             first.parse().unwrap()..end.parse().unwrap()
         });
-        // This seed restores a group twice after its end, and a learner hears only of the first.
-        let seeds = seeds.chain([4162]);
+        // The first seed restores a group twice after its end, and a learner hears only of the
+        // first restore. In the second, a history that a restore has not seen returns during it.
+        let seeds = seeds.chain([4162, 99_300_733]);
         let failures = seeds.filter_map(|seed| Some((seed, run(&Choices::random(seed)).err()?)));
         let shortest = failures.take(5).min_by_key(|(_, text)| text.len());
         assert_eq!(shortest, None);

@@ -144,7 +144,7 @@ impl Planner<'_> {
                 && (takes_all || is_replaced(group, **node, replica))
         };
         let old = group.replicas.iter().filter(is_old).map(|(node, it)| (*node, it, below));
-        let retired = group.retired.iter().filter(|(_, it)| takes_all || !is_in_doubt(it.1));
+        let retired = group.retired.iter().filter(|(_, it)| !is_in_doubt(it.1));
         let all = old.chain(retired.map(|(node, it)| (*node, &it.0, ALL)));
         let steps = all.map(|(node, it, below)| (node, self.discard(group, node, it, below)));
         let steps: Vec<_> = steps.filter(|(node, _)| !is_starting(group, *node)).collect();

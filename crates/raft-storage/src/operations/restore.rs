@@ -9,9 +9,10 @@ use raft_core::{
 
 use super::catalog::FIRST_HISTORY;
 use super::plan::unsettled;
-use super::recovery::{highest, resume, stop_all};
+use super::recovery::{highest, is_in_doubt, resume, stop_all};
 use super::{
-    ALL, Catalog, Fact, GroupFact, Place, Planner, Replacement, SplitFact, Standing, Survive, Task,
+    ALL, Catalog, Fact, GroupFact, Place, Planner, Replacement, Replica, SplitFact, Standing,
+    Survive, Task,
 };
 use crate::{FIRST, Split};
 
@@ -221,10 +222,16 @@ impl Planner<'_> {
             return Some(Task::Conflict);
         };
         // The group from which this one was split may have got its keys back.
-        let mut line = self.survey.catalog.line_of(id);
-        let task = resume(&group).or_else(|| self.rejoin(&group, own, true));
-        task.or_else(|| unsettled(&group))
-            .or_else(|| line.any(|it| self.survey.is_in_conflict(it)).then_some(Task::Conflict))
+        let is_doubled = self.survey.catalog.line_of(id).any(|it| self.survey.is_in_conflict(it));
+        // A history that the restore had only heard of keeps its entries.
+        let mut seen = group.clone();
+        let has_seen = |it: &Replica| self.survey.catalog.has_seen(id, it.history(), history);
+        for (_, standing) in seen.retired.values_mut().filter(|it| has_seen(&it.0)) {
+            *standing = Standing::Replaced { by: history, has_more: false };
+        }
+        let is_disputed = is_doubled || seen.retired.values().any(|it| is_in_doubt(it.1));
+        let task = resume(&group).or_else(|| self.rejoin(&seen, own, true));
+        task.or_else(|| unsettled(&group)).or_else(|| is_disputed.then_some(Task::Conflict))
     }
 
     /// The facts that end all histories of a group that the nodes have, or why that has to wait.

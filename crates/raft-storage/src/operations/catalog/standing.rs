@@ -86,6 +86,12 @@ impl Catalog {
         regained.map(|it| it.new).collect()
     }
 
+    /// Whether the operation that began the history `by` has seen entries of the `old` one.
+    pub(crate) fn has_seen(&self, group: GroupId, old: Option<HistoryId>, by: HistoryId) -> bool {
+        let mut all = self.replacements(group, true);
+        all.any(|it| (it.old, it.by) == (old, by) && it.upto != EntryId::ZERO)
+    }
+
     /// The fact that a running replica of this history proves.
     pub fn proof_of(&self, group: GroupId, history: HistoryId) -> Option<Fact> {
         let replaces = self.replacements(group, false).any(|it| it.by == history);

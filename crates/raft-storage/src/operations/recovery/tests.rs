@@ -32,7 +32,6 @@ fn answers(node: NodeId) -> Vec<Option<(Incarnation, Replica)>> {
         None,
         Some((Incarnation::new(2), Replica { runs: true, ..Replica::default() })),
         Some((RECORDED, Replica { is_unread: true, ..Replica::default() })),
-        Some((RECORDED, Replica { is_unread: true, is_starting: true, ..Replica::default() })),
     ];
     let logs = [(&old, entry(3, 5)), (&old, entry(2, 9)), (&old, entry(5, 10)), (&new, SINCE)];
     for (membership, last) in logs {
@@ -46,6 +45,8 @@ fn answers(node: NodeId) -> Vec<Option<(Incarnation, Replica)>> {
         ];
         answers.extend(states.map(|replica| Some((RECORDED, replica))));
     }
+    let starting = Replica { is_unread: true, is_starting: true, ..Replica::default() };
+    answers.push(Some((RECORDED, starting)));
     answers
 }
 
