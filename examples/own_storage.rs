@@ -91,6 +91,18 @@ impl Storage for InRedb {
     fn snapshots(&self) -> Result<SnapshotManager, SnapshotError> {
         SnapshotManager::open(self.path.with_extension("snapshots"))
     }
+    fn types(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        self.value("types").map_err(|error| self.error("read", error))
+    }
+    fn set_types(&mut self, types: &[u8]) -> Result<(), StorageError> {
+        self.set_value("types", types).map_err(|error| self.error("write", error))
+    }
+    fn catalog(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        self.value("catalog").map_err(|error| self.error("read", error))
+    }
+    fn set_catalog(&mut self, catalog: &[u8]) -> Result<(), StorageError> {
+        self.set_value("catalog", catalog).map_err(|error| self.error("write", error))
+    }
 }
 
 #[tokio::main]
@@ -131,6 +143,17 @@ mod tests {
             drop(storage);
             Some(self.open())
         }
+    }
+
+    #[test]
+    fn types_and_catalog_are_there_after_a_restart() {
+        let mut files = Files(tempfile::tempdir().expect("a directory"), 0);
+        let mut storage = files.blank();
+        storage.set_types(b"types").unwrap();
+        storage.set_catalog(b"catalog").unwrap();
+        let storage = files.reopen(storage).unwrap();
+        assert_eq!(storage.types().unwrap().unwrap(), b"types");
+        assert_eq!(storage.catalog().unwrap().unwrap(), b"catalog");
     }
 
     #[test]

@@ -18,12 +18,15 @@ const IDENTITY: TableDefinition<'_, (), (u128, u64, u128)> = TableDefinition::ne
 const STATES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("states");
 /// Group and index to entry.
 const ENTRIES: TableDefinition<'_, (u64, u64), &[u8]> = TableDefinition::new("entries");
+/// The types of the program, and the catalog.
+const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
 
 impl InRedb {
     pub(super) fn open(path: &Path) -> Result<Self, Error> {
         let database = Database::create(path)?;
         let begun = database.begin_write()?;
         begun.open_table(ENTRIES)?;
+        begun.open_table(VALUES)?;
         let owner = begun.open_table(IDENTITY)?.get(())?.map(|owner| owner.value());
         let mut groups = BTreeMap::new();
         for pair in begun.open_table(STATES)?.iter()? {
@@ -46,6 +49,16 @@ impl InRedb {
         let owner = (identity.cluster.get(), node.get(), incarnation.get());
         let begun = self.database.begin_write()?;
         begun.open_table(IDENTITY)?.insert((), owner)?;
+        Ok(begun.commit()?)
+    }
+
+    pub(super) fn value(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        Ok(self.database.begin_read()?.open_table(VALUES)?.get(name)?.map(|it| it.value().to_vec()))
+    }
+
+    pub(super) fn set_value(&self, name: &str, value: &[u8]) -> Result<(), Error> {
+        let begun = self.database.begin_write()?;
+        begun.open_table(VALUES)?.insert(name, value)?;
         Ok(begun.commit()?)
     }
 

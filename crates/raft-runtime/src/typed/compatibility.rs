@@ -55,6 +55,12 @@ pub(crate) fn compare_types<S: State>(
     let known = encode(&known);
     if stored.as_ref() != Some(&known) {
         storage.set_types(&known).map_err(StartError::Storage)?;
+        if !storage.is_instant() && matches!(storage.types(), Ok(None)) {
+            tracing::warn!(
+                "the storage keeps no types, so a changed program may misread its data: implement \
+                 `types`, `set_types`, `catalog` and `set_catalog` of `Storage`"
+            );
+        }
     }
     Ok(known)
 }
