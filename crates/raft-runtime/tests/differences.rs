@@ -445,6 +445,37 @@ async fn a_version_that_all_members_have_run_is_known_after_a_restart_with_one_o
 }
 
 #[tokio::test]
+async fn a_version_from_which_the_other_members_have_gone_back_is_not_reached() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |network: &Loopback, id, version| {
+        let builder = on_disk(network, config(id, 3), directory.path());
+        let machine = TypedStateMachine::new(Counters::default());
+        builder.application_version(version).state_machine(machine).start().unwrap()
+    };
+    let network = Loopback::network();
+    let nodes = [1, 2, 3].map(|id| start(&network, id, 2));
+    nodes[0].wait_for_version(2).await.unwrap();
+    for node in nodes {
+        node.shutdown().await;
+    }
+    let network = Loopback::network();
+    let first = start(&network, 1, 2);
+    let others = async {
+        let others = [2, 3].map(|id| start(&network, id, 1));
+        while first.barrier(Linearizable).await.is_err() {}
+        others
+    };
+    let others = tokio::select! {
+        biased;
+        ended = first.wait_for_version(2) => panic!("{ended:?}"),
+        others = others => others,
+    };
+    for node in others.into_iter().chain([first]) {
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test]
 async fn a_node_that_joins_does_not_take_the_first_members_for_all_that_need_a_version() {
     let network = Loopback::network();
     let start = |mut config: RaftConfig, version| {

@@ -61,12 +61,10 @@ impl Raft {
         Ok(())
     }
 
-    /// Asks again with the present members, because a node that catches up knows earlier ones.
+    /// Asks again in contact with a quorum, because a node that catches up knows earlier members,
+    /// and one that starts takes those for down that have gone back to an earlier version.
     async fn confirms(&self, version: u32) -> bool {
-        let is_known = self.node.knowledge.catalog.lock().version(self.group()) >= version;
-        is_known
-            || self.barrier(Consistency::Linearizable).await.is_ok()
-                && self.has_reached(version).await
+        self.barrier(Consistency::Linearizable).await.is_ok() && self.has_reached(version).await
     }
 
     async fn has_reached(&self, version: u32) -> bool {
