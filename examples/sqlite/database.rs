@@ -76,8 +76,9 @@ impl Database for Sqlite {
     fn fingerprint(view: Connection) -> Result<Option<u64>> {
         let mut hash = Checksum::of(&[]);
         for select in view.prepare(TABLES)?.query_map([], texts)? {
-            for row in view.prepare(&select?[0])?.query_map([], texts)? {
-                hash = hash.extend(row?.join("\0").as_bytes());
+            let select = select?.concat();
+            for row in view.prepare(&select)?.query_map([], texts)? {
+                hash = hash.extend(format!("{select}\0{}\0", row?.join("\0")).as_bytes());
             }
         }
         Ok(Some(hash.get().into()))

@@ -67,7 +67,8 @@ pub(crate) fn texts(row: &Row<'_>) -> rusqlite::Result<Vec<String>> {
         ValueRef::Null => "NULL".to_owned(),
         ValueRef::Integer(it) => it.to_string(),
         ValueRef::Real(it) => it.to_string(),
-        ValueRef::Text(it) | ValueRef::Blob(it) => String::from_utf8_lossy(it).into_owned(),
+        ValueRef::Text(it) => String::from_utf8_lossy(it).into_owned(),
+        ValueRef::Blob(it) => it.escape_ascii().to_string(),
     };
     // A cached statement learns of a changed table only when it runs, so the row is asked.
     (0..row.as_ref().column_count()).map(|it| row.get_ref(it).map(text)).collect()

@@ -59,6 +59,8 @@ impl Comparisons {
         let index = std::mem::replace(&mut self.next, next_index(last, self.entries, doublings));
         let Some(frozen) = applier.fingerprint_at(self.next) else { return };
         let interval = now.since(std::mem::replace(&mut self.due_at, now));
+        // The short intervals of a young log say nothing of those between snapshots.
+        let interval = if index.get() < self.entries { Duration::MAX } else { interval };
         if !self.state.is_hashing.swap(true, Ordering::AcqRel) {
             let state = Arc::clone(&self.state);
             pool.run(move || state.hash(index, frozen, interval));
