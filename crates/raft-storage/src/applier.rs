@@ -157,10 +157,25 @@ impl Applier {
     ///
     /// [`SnapshotError`] of the state machine.
     pub fn try_snapshot(mut self, source: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-        if self.held != EntryId::ZERO || self.machine.durable().is_some() {
-            return Ok(());
+        if self.is_on_disk() { Ok(()) } else { self.machine.restore(&mut open(source)?.2) }
+    }
+
+    fn is_on_disk(&mut self) -> bool {
+        self.held != EntryId::ZERO || self.machine.durable().is_some()
+    }
+
+    /// The state machine that says which parts of splits this backup has. That is the program's
+    /// `own` with its state, unless that is on disk, because a backup may be nothing but bytes.
+    #[doc(hidden)]
+    pub fn judged_by(mut self, mut own: Self) -> Result<Self, FatalError> {
+        if own.is_on_disk() {
+            let remedy = "the backup cannot say which keys it has: pass it in the state machine \
+                of the program, or use `keeping_parts`";
+            let can_tell = self.machine.splittable().is_some();
+            return can_tell.then_some(self).ok_or_else(|| FatalError::new(remedy));
         }
-        self.machine.restore(&mut open(source)?.2)
+        let loaded = own.machine.restore(&mut *self.machine.snapshot()?);
+        loaded.map(|()| own).map_err(|error| FatalError::new(error.to_string()))
     }
 
     /// Continues from a snapshot that covers more than `reached`.

@@ -218,7 +218,11 @@ impl GroupHost {
     /// Finds out whether the consent of a state proves that it has the part, which a restore asks.
     async fn try_split_again(&self, group: &Raft, split: &Split) {
         let (new, at) = (split.new, split.at.clone());
-        if group.with_applier(move |it| it.check_split(new, &at).is_ok()).await == Ok(true) {
+        // A replica that waits for its first snapshot has the initial state, with any keys.
+        let agrees = move |it: &mut Applier| {
+            it.applied() != EntryId::ZERO && it.check_split(new, &at).is_ok()
+        };
+        if group.with_applier(agrees).await == Ok(true) {
             let fact = Fact::Group(group.group(), GroupFact::Repeatable(new));
             self.catalog().learn([fact.clone()]);
             self.spread(vec![fact]);

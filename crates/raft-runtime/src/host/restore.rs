@@ -50,6 +50,13 @@ impl Backup {
             if let Some(group) = source.filter(|_| is_unborn) {
                 return Err(StartError::Splits { group, new: id });
             }
+            if !keeps_parts
+                && !splits.is_empty()
+                && let Some(own) = host.configured(id).applier
+            {
+                let judged = state.judged_by(own());
+                state = judged.map_err(|error| StartError::Snapshot(error.to_string()))?;
+            }
             let parts = beginning.compare_parts(&splits, |it| {
                 !keeps_parts && state.check_split(it.new, &it.at).is_ok()
             });

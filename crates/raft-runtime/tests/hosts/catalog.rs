@@ -1,5 +1,6 @@
 //! Operations that meet, and nodes that were away during one.
 
+use raft_runtime::port::{Bytes, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
 use raft_runtime::{GroupState, Operation, OperationError, TypedStateMachine};
 
 use super::recovery::backup;
@@ -543,6 +544,36 @@ async fn a_restore_does_not_take_an_id_that_a_split_has_claimed() {
     in_time(cluster[1].split(ID, new, "absent")).await.unwrap_err();
     let refused = in_time(cluster[1].restore_group(new, nodes(&[1]), backup("b"))).await;
     assert!(matches!(refused, Err(OperationError::Invalid(_))), "{refused:?}");
+    cluster.end().await;
+}
+
+/// A backup that is only the bytes of a snapshot.
+struct File(TypedStateMachine<Word>);
+
+impl StateMachine for File {
+    fn apply(&mut self, _: EntryId, _: &[u8]) -> Result<Bytes, FatalError> {
+        Err(FatalError::new("a file has no commands"))
+    }
+    fn query(&self, _: &[u8]) -> Bytes {
+        Bytes::new()
+    }
+    fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
+        self.0.snapshot()
+    }
+    fn restore(&mut self, _: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
+        Err(SnapshotError::Gone)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_keys_of_a_backup_that_is_only_bytes_are_checked_by_the_state_of_the_program() {
+    let cluster = Cluster::new(1, 1).await;
+    cluster.write(1, 1, "ab").await;
+    in_time(cluster[1].split(ID, GroupId::new(9), "b")).await.unwrap();
+    let restore = |word| cluster[1].restore_group(ID, nodes(&[1]), File(backup(word)));
+    assert!(matches!(in_time(restore("xb")).await, Err(OperationError::Invalid(_))));
+    in_time(restore("x")).await.unwrap();
+    assert_eq!(cluster.read(1, 1).await, "x");
     cluster.end().await;
 }
 

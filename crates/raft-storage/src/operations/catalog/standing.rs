@@ -80,10 +80,13 @@ impl Catalog {
             let mut both = line[line.len() - 1].into_iter().chain(split.history);
             !is_named && !line.contains(&split.history) && both.any(is_recorded)
         };
-        let splits = self.splits(group).into_iter();
-        let regained = splits
-            .filter(|split| is_unknown(split) || own.iter().any(|it| it.may_have_part(split)));
-        regained.map(|it| it.new).collect()
+        let (regained, given): (Vec<&SplitFact>, Vec<_>) = self
+            .splits(group)
+            .into_iter()
+            .partition(|split| is_unknown(split) || own.iter().any(|it| it.may_have_part(split)));
+        // A history that had not heard of a split may have made it again, to the same id.
+        let is_given = |new: &GroupId| given.iter().any(|it| it.new == *new);
+        regained.iter().map(|it| it.new).filter(|new| !is_given(new)).collect()
     }
 
     /// Whether the operation that began the history `by` has seen entries of the `old` one.
@@ -222,10 +225,12 @@ impl Catalog {
         }
         let (mut new, mut history, mut outlasted) = (group, history, Vec::<HistoryId>::new());
         for old in self.line_of(group).skip(1) {
-            let is_later = self.origins(new, history).next().is_some();
-            let is_source =
-                |it: &&SplitFact| it.new == new && (is_later || history == Some(it.new_history));
-            let Some(split) = self.splits(old).into_iter().find(is_source) else { break };
+            let root = self.origins(new, history).last();
+            let is_own =
+                |it: &&SplitFact| root.map_or(history, |it| it.old) == Some(it.new_history);
+            let sources = self.splits(old).into_iter().filter(|it| it.new == new);
+            let sources = sources.filter(|it| root.is_some() || is_own(it));
+            let Some(split) = sources.max_by_key(is_own) else { break };
             outlasted.extend(self.origins(new, history).flat_map(|it| &it.outlasts));
             let is_outlasted = |it: Option<HistoryId>| it.is_some_and(|it| outlasted.contains(&it));
             let has_keys = |it: &Replacement| it.may_have_part(split) && !is_outlasted(Some(it.by));

@@ -129,6 +129,15 @@ fn a_survivor_drops_no_part_while_it_holds_that_of_a_split_which_nobody_else_kno
 }
 
 #[test]
+fn a_split_that_a_history_has_missed_and_made_again_leaves_it_no_part() {
+    let mut catalog = Catalog::default();
+    catalog.learn(blind_restore([10, 11], &[]).into_iter().chain([split_of(10)]));
+    assert_eq!(catalog.regained_parts(OLD, Some(HistoryId::new(11))), [NEW]);
+    catalog.learn([split_of(11)]);
+    assert_eq!(catalog.regained_parts(OLD, Some(HistoryId::new(11))), []);
+}
+
+#[test]
 fn a_group_that_was_split_off_counts_although_no_node_shows_it() {
     let mut catalog = Catalog::default();
     catalog.learn([split_of(10)]);
