@@ -189,6 +189,10 @@ impl Applier {
             |error: SnapshotError| FatalError::new(format!("snapshot of {covered}: {error}"));
         let (sessions, splits, mut content) = open(source).map_err(fault)?;
         self.replace_if_foreign(meta)?;
+        // Another backup may have the id of this history, so the state is loaded again.
+        if self.records.is_some() && self.held == crate::FIRST {
+            (self.held, self.is_unconfirmed) = (EntryId::ZERO, false);
+        }
         self.lineage = Lineage::of(&meta.membership);
         if covered.index > self.held.index {
             if let Some((records, machine)) = self.records.as_mut().zip(self.machine.durable()) {

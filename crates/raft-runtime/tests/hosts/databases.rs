@@ -210,6 +210,29 @@ async fn a_second_bootstrap_replaces_a_database_whose_backup_had_the_same_bytes(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_replaces_a_database_of_a_backup_with_the_same_bytes_beside_an_empty_log() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let (files, alone) = (<[File; 2]>::default(), |id| RaftConfig::new(id, vec![]));
+    let start = |name: &str, config: RaftConfig, backup: Option<u64>, file: &File| {
+        let mut storage = FileStorage::open(directory.path().join(name)).unwrap();
+        if let Some(sum) = backup {
+            let open = Sum::opener(Arc::new(Mutex::new(Some(Image { sum, ..Image::default() }))));
+            raft_runtime::bootstrap(&mut storage, &config, &DatabaseStateMachine::new(open))
+                .unwrap();
+        }
+        let builder = raft_runtime::Raft::builder(config).storage(storage);
+        builder.transport(network.join()).replicate_database(Sum::opener(Arc::clone(file))).unwrap()
+    };
+    start("wrong", RaftConfig::new(7, vec![8, 9]), Some(21), &files[1]).raft().shutdown().await;
+    let first = start("first", alone(1), Some(12), &files[0]);
+    let second = start("second", RaftConfig::join(2), None, &files[1]);
+    in_time(first.raft().add_member(node(2), "n2")).await.unwrap();
+    let read = until(async || second.read(Consistency::Linearizable, |it| it).await.ok()).await;
+    assert_eq!(read, 12);
+    tokio::join!(first.raft().shutdown(), second.raft().shutdown());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_go_on_during_a_read_and_the_deletion_of_the_group_waits_for_it() {
     let sums = Sums::new().await;
     sums.add(1).await;

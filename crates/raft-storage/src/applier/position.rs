@@ -48,10 +48,6 @@ impl Applier {
             if begins && self.is_unconfirmed {
                 self.set_aside("the log begins with a backup")?;
             }
-            // Another backup may have the id of this history, so the state is loaded again.
-            if self.records.is_some() && !self.is_unconfirmed && self.held == crate::FIRST {
-                self.held = EntryId::ZERO;
-            }
             self.load_snapshot(meta, source)?;
         }
         self.compare_with(log).map(|()| self)
