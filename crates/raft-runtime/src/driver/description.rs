@@ -21,6 +21,9 @@ const ANSWER: u8 = 7;
 /// transport need not have requests.
 const ATTEMPTS_MAX: usize = 3;
 
+/// Larger types stay unknown to peers, because a response has at most 1 MiB.
+const TYPES_BYTES_MAX: usize = 900 << 10;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
     Describe {
@@ -131,6 +134,7 @@ impl Running {
         let members = self.shared.status.borrow().membership.clone();
         let seen = members.members().keys().map(|it| announced.get(it).copied().unwrap_or(0)).min();
         let is_member = members.members().contains_key(&self.id);
+        let fits = self.stored_types.len() <= TYPES_BYTES_MAX;
         let catalog = self.knowledge.catalog.lock();
         let backups =
             catalog.of(self.group).iter().filter(|it| matches!(it, GroupFact::Backup { .. }));
@@ -140,7 +144,7 @@ impl Running {
             has_snapshot: with_types && !self.metrics.snapshots.list_of(self.group).is_empty(),
             has_other_types: self.knowledge.types.lock().len() > 1,
             fingerprints: self.shared.health.fingerprints.lock().clone(),
-            types: if with_types { self.stored_types.clone() } else { Bytes::new() },
+            types: if with_types && fits { self.stored_types.clone() } else { Bytes::new() },
             facts: catalog
                 .programs()
                 .chain(backups.map(|it| Fact::Group(self.group, it.clone())))

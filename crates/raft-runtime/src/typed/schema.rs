@@ -48,6 +48,9 @@ const WITH_ALIASES: &str = "#";
 /// Ends the path of a part that repeats an outer type. The value there is the path of that type.
 const REPEATS: &str = "@";
 
+/// Ends the path of the name of a newtype. It may change, but not move to the part beside it.
+const NEWTYPE: &str = "~";
+
 /// Integer types with the same `postcard` encoding, in ascending size.
 const NUMBERS: [[&str; 4]; 2] = [["u16", "u32", "u64", "u128"], ["i16", "i32", "i64", "i128"]];
 
@@ -90,7 +93,30 @@ impl Shape {
     /// have additional variants at the end of an enum: an older program can run if they are not
     /// used yet.
     pub(crate) fn difference(&self, program: &Self) -> Option<String> {
-        self.unrolled(program).first_difference(&program.unrolled(self))
+        let first = self.unrolled(program).first_difference(&program.unrolled(self));
+        first.or_else(|| self.swapped_newtypes(program))
+    }
+
+    fn swapped_newtypes(&self, program: &Self) -> Option<String> {
+        let mut newtypes = self.0.iter().filter(|it| it.0.ends_with(NEWTYPE));
+        newtypes.find_map(|(place, NamedKind { label, kind: before })| {
+            let now = Some(&program.0.get(place)?.kind).filter(|it| *it != before)?;
+            let outer = &place[..=place.rfind('.')?];
+            let has = |shape: &Self, name: &Kind| {
+                let inner = shape.0.range(outer.to_owned()..);
+                let mut inner = inner.take_while(|it| it.0.starts_with(outer));
+                inner.any(|it| it.0.ends_with(NEWTYPE) && it.1.kind == *name)
+            };
+            (has(program, before) && has(self, now)).then(|| {
+                format!("{label}: it is {before} in the stored data and {now} in this program")
+            })
+        })
+    }
+
+    /// Whether a part is a struct without fields, and not one whose fields are unknown.
+    fn is_empty_struct(&self, place: &str) -> bool {
+        let all = self.0.get(&format!("{place}{WITH_ALIASES}"));
+        all.is_some_and(|it| it.kind == Kind::Struct(Vec::new())) && self.names(place).is_empty()
     }
 
     /// Repeats the parts of an outer type inside of it, where the other shape has another type.
@@ -112,11 +138,25 @@ impl Shape {
     fn first_difference(&self, program: &Self) -> Option<String> {
         self.0
             .iter()
-            .filter(|it| !it.0.ends_with(WITH_ALIASES) && !it.0.ends_with(REPEATS))
+            .filter(|it| ![WITH_ALIASES, REPEATS, NEWTYPE].iter().any(|end| it.0.ends_with(end)))
             .find_map(|(place, stored)| {
                 let found = &program.0.get(place)?.kind;
                 let swapped = || swapped_names(self.names(place), program.names(place));
-                let (what, before, now) = stored.kind.difference(found).or_else(swapped)?;
+                let first = |has: &Self, lacks: &Self| {
+                    has.names(place)
+                        .first()
+                        .filter(|_| lacks.is_empty_struct(place))
+                        .map(|it| quote(it))
+                };
+                let emptied = || match (first(self, program), first(program, self)) {
+                    (None, None) => None,
+                    (before, now) => {
+                        let [before, now] = [before, now].map(|it| it.unwrap_or("missing".into()));
+                        Some(("field 0".to_owned(), before, now))
+                    }
+                };
+                let difference = stored.kind.difference(found).or_else(swapped);
+                let (what, before, now) = difference.or_else(emptied)?;
                 let label = &stored.label;
                 Some(format!(
                     "{label}: {what} is {before} in the stored data and {now} in this program"
@@ -212,7 +252,8 @@ fn is_widened(stored: &str, found: &str) -> bool {
 /// Prints one line for each part.
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for NamedKind { label, kind } in self.0.values() {
+        let parts = self.0.iter().filter(|it| !it.0.ends_with(NEWTYPE));
+        for (_, NamedKind { label, kind }) in parts {
             match kind {
                 Kind::Value(kind) => writeln!(f, "{label}: {kind}")?,
                 Kind::Struct(names) => writeln!(f, "{label}: struct {}", names.join(", "))?,
@@ -414,6 +455,32 @@ mod tests {
         }
         assert!(difference::<Pay<Endless>, Swapped<Endless>>().is_some());
         assert!(difference::<Pay<Currency>, Swapped<Currency>>().is_some());
+    }
+
+    #[test]
+    fn newtypes_may_get_other_names_but_not_each_others_places() {
+        #[derive(Deserialize)]
+        struct User(u64);
+        #[derive(Deserialize)]
+        struct Item(u64);
+        #[derive(Deserialize)]
+        struct Account(u64);
+        let message = difference::<(User, Item), (Item, User)>().unwrap();
+        assert_eq!(message, "command.0: it is User in the stored data and Item in this program");
+        assert_eq!(difference::<(User, Item), (Account, Item)>(), None);
+        assert_eq!(difference::<(User, u64), (u64, Item)>(), None);
+    }
+
+    #[test]
+    fn the_first_field_of_an_empty_struct_is_noticed() {
+        #[derive(Deserialize)]
+        struct Empty {}
+        #[derive(Deserialize)]
+        struct Flush {
+            is_hard: bool,
+        }
+        assert!(difference::<Empty, Flush>().unwrap().contains("field 0 is missing"));
+        assert!(difference::<Flush, Empty>().is_some());
     }
 
     /// Types with the same name in different modules, such as versions of a command, are

@@ -13,7 +13,7 @@ use serde::de::{
     SeqAccess, VariantAccess, Visitor,
 };
 
-use super::{Kind, NamedKind, REPEATS, WITH_ALIASES};
+use super::{Kind, NEWTYPE, NamedKind, REPEATS, WITH_ALIASES};
 
 /// Maximum number of dummy values. A type with more nested variants stays partly unknown.
 const VALUES_MAX: usize = 2_000;
@@ -213,7 +213,8 @@ impl Part<'_> {
         let value = visitor.visit_seq(self.parts(fields.len(), fields, &read));
         if self.location.repeats == 0 {
             let has_all = self.notes.has_all_fields.entry(self.location.path).or_default();
-            *has_all |= read.get() == fields.len();
+            // An empty list beside the part tells a struct without fields from an unknown one.
+            *has_all |= read.get() == fields.len() && !fields.is_empty();
         }
         value
     }
@@ -282,12 +283,16 @@ impl<'de> Deserializer<'de> for Part<'_> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         mut self,
-        _: &'static str,
+        name: &'static str,
         visitor: V,
     ) -> Result<V::Value, Unreadable> {
         self.enter::<V::Value>();
-        if self.location.depth > DEPTH_MAX {
+        let Location { path, label, repeats, depth, .. } = &self.location;
+        if *depth > DEPTH_MAX {
             return Err(Unreadable);
+        } else if *repeats == 0 && path.contains('.') {
+            let noted = NamedKind { label: label.clone(), kind: Kind::Value(name.to_owned()) };
+            self.notes.kinds.entry(format!("{path}{NEWTYPE}")).or_insert(noted);
         }
         visitor.visit_newtype_struct(self)
     }
