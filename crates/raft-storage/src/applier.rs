@@ -263,15 +263,17 @@ impl Applier {
     }
 
     /// Drops the part of a split that the log has missed, in a state that is about to begin a
-    /// history. A state that refuses does not have it.
+    /// history. Returns `false` if the state refuses, and so may still have the part.
     #[doc(hidden)]
-    pub fn cut(&mut self, id: EntryId, new: GroupId, at: &[u8]) -> Result<(), FatalError> {
+    pub fn cut(&mut self, id: EntryId, new: GroupId, at: &[u8]) -> Result<bool, FatalError> {
+        let is_repeated = self.pending_split().is_some_and(|it| it.1.at == at);
         // The caller knows that the earlier split was committed, so the later one proves its end.
         if self.splits.pending.is_some() {
             self.drop_part()?;
         }
         let machine = self.machine.splittable().ok_or_else(|| FatalError::new(NOT_SPLITTABLE))?;
-        machine.begin_split(id, new, at)?.map_or(Ok(()), |()| self.drop_part())
+        let begun = machine.begin_split(id, new, at)?;
+        begun.map_or(Ok(is_repeated), |()| self.drop_part().map(|()| true))
     }
 
     /// Ends a split without an entry.

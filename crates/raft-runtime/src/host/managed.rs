@@ -15,6 +15,7 @@ use crate::error::StartError;
 use crate::handle::raft::Raft;
 use crate::host::group_host::{GroupHost, Idle};
 use crate::host::replica::GroupBuilder;
+use crate::host::survey::Introductions;
 use crate::node::builder::Builder;
 use crate::shared::input::panic_message;
 use crate::telemetry::event_log::Event;
@@ -187,6 +188,10 @@ impl GroupHost {
         let (id, mut status) = (group.group(), group.status());
         let has_entries = async { status.wait_for(|it| it.last != EntryId::ZERO).await.is_ok() };
         if timeout(UNUSED_TIME_MAX, has_entries).await.is_ok() {
+            // The facts of a group must not be lost with the nodes that it leaves.
+            if !self.catalog().has_group(id) {
+                Introductions::new(&self).exchange(&[]).await;
+            }
             return;
         }
         let has_data = move |storage: &mut dyn Storage| {

@@ -45,9 +45,14 @@ impl GroupHost {
             let mut state = host.replay(id)?;
             let pending = state.pending_split().map(|it| it.1);
             let may_cut = beginning.compare_log(state.last_split(), pending, &known);
-            let mut cuts = cuts.iter().filter(|_| may_cut);
-            let cut = cuts.try_for_each(|it| state.cut(it.id, it.new, &it.at));
-            cut.map(|()| state).map_err(|error| StartError::Snapshot(error.to_string()))
+            for it in cuts.iter().filter(|_| may_cut) {
+                let cut = state.cut(it.id, it.new, &it.at);
+                let is_cut = cut.map_err(|error| StartError::Snapshot(error.to_string()))?;
+                if !is_cut {
+                    beginning.keep_part(it.new);
+                }
+            }
+            Ok(state)
         };
         let begun = self.begin_history(id, beginning, Origin::Group(before), state).await;
         begun.flatten().map(drop).map_err(|error| error.to_string())

@@ -16,6 +16,12 @@ pub(super) enum Backup {
 }
 
 impl Backup {
+    /// Gives the restore up. An earlier round may have stopped replicas, which start again.
+    fn fail(&mut self, error: OperationError) -> Task {
+        *self = Self::Failed(error);
+        Task::Waits("it is refused".to_owned())
+    }
+
     /// Plans the next step of a restore, and writes the backup once all replicas have stopped.
     pub(super) async fn next_task(
         &mut self,
@@ -30,13 +36,12 @@ impl Backup {
             Self::Unwritten(state) => state,
         };
         if !keeps_parts && planner.survey.has_lost_keys(id) {
-            return Ok(Some(Task::Conflict));
+            return Ok(Some(self.fail(OperationError::Conflict(vec![id]))));
         }
         let (beginning, splits) = match planner.before_restore(id, has_silent) {
             BeforeRestore::Splits(new) => {
-                return Err(OperationError::Invalid(
-                    StartError::Splits { group: id, new }.to_string(),
-                ));
+                let reason = StartError::Splits { group: id, new }.to_string();
+                return Ok(Some(self.fail(OperationError::Invalid(reason))));
             }
             BeforeRestore::Waits(task) => return Ok(Some(task)),
             BeforeRestore::Begins(beginning, splits) => (beginning, splits),

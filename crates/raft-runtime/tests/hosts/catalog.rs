@@ -547,6 +547,44 @@ async fn a_restore_does_not_take_an_id_that_a_split_has_claimed() {
     cluster.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_is_not_restored_while_an_earlier_one_with_its_keys_is_away() {
+    let (mut cluster, [first, second]) = (Cluster::new(2, 1).await, [8, 9].map(GroupId::new));
+    let restore = |id, word| cluster[1].restore_group(id, nodes(&[1]), backup(word));
+    for (new, word) in [(first, "ab"), (second, "a")] {
+        in_time(restore(ID, "ab")).await.unwrap();
+        in_time(cluster[1].split(ID, new, "b")).await.unwrap();
+        in_time(cluster[1].delete_group(new)).await.unwrap();
+        in_time(restore(ID, word)).await.unwrap();
+    }
+    in_time(cluster[2].restore_group(first, nodes(&[2]), backup("b"))).await.unwrap();
+    cluster[1].placements().await;
+    cluster.stop(2).await;
+    let restore = cluster[1].restore_group(second, nodes(&[1]), backup("b")).without([node(2)]);
+    assert_eq!(in_time(restore).await, Err(OperationError::Conflict(vec![second])));
+    assert!(cluster[1].raft(second).is_none());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_whose_state_refuses_a_missed_split_stops_the_new_group() {
+    let (mut cluster, new) = (Cluster::new(4, 1).await, GroupId::new(9));
+    cluster.write(1, 1, "a").await;
+    cluster.read(3, 1).await;
+    cluster.stop(3).await;
+    cluster.write(1, 1, "ab").await;
+    in_time(cluster[1].split(ID, new, "b")).await.unwrap();
+    in_time(cluster[4].restore_group(new, nodes(&[1, 4]), backup("b")).without([node(3)]))
+        .await
+        .unwrap();
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    cluster.start(3).await;
+    let recover = || cluster[4].recover().without([node(1), node(2)]);
+    assert_eq!(in_time(recover()).await, Err(OperationError::Conflict(vec![new])));
+    cluster.end().await;
+}
+
 /// A backup that is only the bytes of a snapshot.
 struct File(TypedStateMachine<Word>);
 

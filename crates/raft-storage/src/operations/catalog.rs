@@ -19,8 +19,9 @@ use crate::{FIRST, Split};
 /// Stands for the first history of a group, in an operation that has found no replica of it.
 pub(super) const FIRST_HISTORY: HistoryId = HistoryId::new(0);
 
+/// A group of version 0.1 gets its first history late, from a leader, which also notes the time.
 fn is_first_history(membership: &Membership) -> bool {
-    membership.history().is_none_or(|it| it.since().index <= FIRST.index)
+    membership.history().is_none_or(|it| it.since().index <= FIRST.index || it.began_at() > 0)
 }
 
 /// Something that has happened in the cluster.
@@ -254,6 +255,10 @@ impl Catalog {
     /// All nodes, also those that were drained.
     pub(super) fn all_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.keys().copied()
+    }
+
+    pub fn has_group(&self, group: GroupId) -> bool {
+        self.groups.contains_key(&group) || self.sources.contains_key(&group)
     }
 
     pub fn has_node(&self, node: NodeId) -> bool {

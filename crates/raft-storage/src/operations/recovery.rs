@@ -41,7 +41,9 @@ impl Planner<'_> {
 
     /// Whether a recovery would begin another history, for which it has to hear all known nodes.
     pub fn would_replace(&self) -> bool {
-        let begins = |it: &(NodeId, Step)| matches!(it.1, Step::Stop | Step::Survive(_));
+        let begins = |it: &(NodeId, Step)| {
+            matches!(it.1, Step::Stop | Step::Survive(_) | Step::BeginFrom(_))
+        };
         self.recover().values().any(|it| matches!(it, Task::Steps(it) if it.iter().any(begins)))
     }
 
@@ -122,8 +124,11 @@ impl Planner<'_> {
         if splits.any(|it| it.new == new && catalog.has_outlived(new, it.new_history)) {
             return None;
         }
-        // The part has the keys of the groups that were split from the new one, or of an orphan.
-        if self.survey.has_keys_of(new) || group.retired.values().any(|it| is_in_doubt(it.1)) {
+        // The part has the keys of the groups that were split from the new one, of an orphan, or of
+        // a later history on nodes that are away.
+        let is_away = self.survey.is_partial() && self.survey.unseen_histories(new).count() > 0;
+        let is_disputed = is_away || group.retired.values().any(|it| is_in_doubt(it.1));
+        if self.survey.has_keys_of(new) || is_disputed {
             return Some(Task::Conflict);
         }
         stop_all(&group).or_else(|| Some(Task::Steps(vec![(source.leader?, Step::BeginFrom(old))])))

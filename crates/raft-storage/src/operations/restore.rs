@@ -89,6 +89,11 @@ impl Beginning {
         unknown.is_none()
     }
 
+    /// Notes that the state of a survivor has refused to drop a part, whose group then stops.
+    pub fn keep_part(&mut self, new: GroupId) {
+        self.parts.iter_mut().filter(|it| it.0 == new).for_each(|it| it.1 = true);
+    }
+
     /// Notes which parts of the splits a backup `has`. Fails with the first group that would serve
     /// the same keys.
     pub fn compare_parts(

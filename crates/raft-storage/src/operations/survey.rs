@@ -183,8 +183,7 @@ impl Survey {
             let has_data = |node| it.replicas.get(&node).is_some_and(|it| it.last != EntryId::ZERO);
             !it.membership.is_empty() && it.membership.has_quorum(has_data)
         };
-        let has_facts = !self.catalog.of(id).is_empty() || self.catalog.source_of(id).is_some();
-        let is_known = has_facts && !self.catalog.has_ended(id);
+        let is_known = self.catalog.has_group(id) && !self.catalog.has_ended(id);
         is_known && !self.groups.get(&id).is_some_and(is_at_hand)
             || self.unseen_histories(id).next().is_some()
     }
@@ -235,11 +234,14 @@ impl Survey {
     /// that does not answer or has not read its log.
     pub fn has_lost_keys(&self, id: GroupId) -> bool {
         let sources = self.catalog.line_of(id).skip(1).filter_map(|it| self.groups.get(&it));
-        let is_partial = self.catalog.all_nodes().any(|it| !self.answers(it))
-            || sources.flat_map(Group::all).any(|(_, it)| it.is_unread);
+        let is_partial =
+            self.is_partial() || sources.flat_map(Group::all).any(|(_, it)| it.is_unread);
         let is_in_doubt = is_partial && self.catalog.has_new_taker(id);
         let goes_on = |it: &GroupId| !self.catalog.has_ended(*it);
-        let may_be_away = |it| is_in_doubt && self.catalog.family(it).iter().any(goes_on);
+        let is_unseen = |it: &GroupId| is_partial && self.unseen_histories(*it).count() > 0;
+        let may_be_away = |it| {
+            self.catalog.family(it).iter().any(|it| is_in_doubt && goes_on(it) || is_unseen(it))
+        };
         self.catalog.line_of(id).zip(self.catalog.line_of(id).skip(1)).any(|(new, old)| {
             let group = self.groups.get(&old).filter(|it| !it.membership.is_empty());
             let unseen = self.unseen_histories(old).filter(|_| is_in_doubt).map(Some);
@@ -255,6 +257,11 @@ impl Survey {
     fn splits_in_vain(&self, id: GroupId, group: &Group) -> bool {
         let new = group.splits_to.and_then(|new| self.groups.get(&new)?.membership.history());
         new.is_some_and(|it| it.since().index <= FIRST.index && !is_split_from(it.id(), id))
+    }
+
+    /// Whether a known node has not answered, be it drained or named as lost.
+    pub(super) fn is_partial(&self) -> bool {
+        self.catalog.all_nodes().any(|it| !self.answers(it))
     }
 
     pub fn answers(&self, node: NodeId) -> bool {
