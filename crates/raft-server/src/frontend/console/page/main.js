@@ -1,7 +1,7 @@
 // Asks the member that served this page for the state of the cluster, twice a second, and draws it.
 
 import { History } from "./history.js";
-import { drawDecisions, drawMembership, drawSnapshots, drawStages } from "./panels.js";
+import { drawDecisions, drawMembership, drawSizeAndBackups, drawSnapshots, drawStages } from "./panels.js";
 import { drawTape } from "./tape.js";
 import { drawTimeline } from "./timeline.js";
 import { followUsage } from "./usage.js";
@@ -72,6 +72,7 @@ function draw() {
   at("cluster").dataset.phase = latest.leader ? "led" : "leaderless";
   document.title = `${head} raftd`;
   drawRate(now);
+  drawSizeAndBackups(latest);
   drawTape(latest, history);
   drawTimeline(latest, history, now, document.querySelector("#kinds input:checked").value);
   drawDecisions(latest);

@@ -1,4 +1,4 @@
-// Automatic decisions, stages of a write, snapshots, and the membership.
+// Size, backups, automatic decisions, stages of a write, snapshots, and the membership.
 
 import { bytes, clock, count, list, span, spelled } from "./words.js";
 
@@ -9,6 +9,23 @@ export const made = (tag, text, className) => {
   return node;
 };
 
+/** The member that is nearest to its quota counts, and the one whose backups are the oldest. */
+export function drawSizeAndBackups(cluster) {
+  const worst = (part, measure) => cluster.members.map(({ view }) => view?.[part]).filter(Boolean)
+    .sort((one, other) => measure(other) - measure(one))[0];
+  const store = worst("store", (it) => it.bytes / (it.quota ?? Number.MAX_SAFE_INTEGER));
+  const size = [store ? made("p", `${bytes(store.bytes)}${store.quota ? ` of a quota of ${bytes(store.quota)}` : ", without a quota"}`, store.is_full ? "wrong" : "")
+    : made("p", "No member answers.", "empty")];
+  if (store?.quota) {
+    size.push(Object.assign(made("progress"), { max: store.quota, value: store.bytes, ariaLabel: "Size against the quota" }));
+  }
+  document.getElementById("size").replaceChildren(...size);
+  const backups = worst("backups", (it) => it.lag + (it.failure ? 1e12 : 0));
+  const state = backups && `They have all but the last ${span(Math.max(1000, backups.lag))}.`;
+  document.getElementById("backups").replaceChildren(!backups ? made("p", "No continuous backups: set --backup-url.", "empty")
+    : backups.failure ? made("p", `${state} The ${backups.failure}.`, "wrong") : made("p", state));
+}
+
 export function drawDecisions(cluster) {
   const all = cluster.members.flatMap(({ name, view }) => (view?.decisions ?? []).map((decision) => ({ name, ...decision })));
   const lines = all.sort((one, other) => other.at - one.at).map(({ at, name, text }) => {
@@ -16,11 +33,6 @@ export function drawDecisions(cluster) {
     line.append(made("time", clock(at)), `${name}: ${text}.`);
     return line;
   });
-  const backups = cluster.leader?.view.backups;
-  if (backups) {
-    const state = `The backups have all but the last ${span(Math.max(1000, backups.lag))}.`;
-    lines.unshift(made("li", backups.failure ? `${state} The ${backups.failure}.` : state, "state"));
-  }
   document.getElementById("decisions").replaceChildren(...(lines.length ? lines : [made("li", "None.", "empty state")]));
 }
 
