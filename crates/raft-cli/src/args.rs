@@ -90,7 +90,7 @@ pub(crate) enum Command {
     Alarm(AlarmCommand),
     /// Defragment the store of endpoints; members of raftd do not need it
     Defrag(DefragArgs),
-    /// Allow members of an earlier version in the cluster
+    /// Downgrade a cluster of etcd; raftd has the flag --allow-downgrade instead
     #[command(subcommand)]
     Downgrade(DowngradeCommand),
     /// Take a lock, and hold it while a command runs or until interrupted
@@ -118,7 +118,7 @@ pub(crate) enum Command {
     /// Measure the speed of the cluster, or the memory it needs
     #[command(subcommand)]
     Check(CheckCommand),
-    /// Verify and print the write-ahead log of a stopped member
+    /// Verify and print the write-ahead log in a data directory
     #[command(subcommand)]
     Wal(WalCommand),
     /// Print a script that completes raftctl's commands in a shell

@@ -77,8 +77,11 @@ impl Command {
     }
 
     fn serve(arguments: &[String], environment: &[(String, String)]) -> Result<Self, ConfigError> {
-        if asks_for(arguments, "help") || asks_for(arguments, "h") {
+        if asks_for(arguments, "help") {
             return Ok(Self::Print(crate::config::help()));
+        }
+        if asks_for(arguments, "h") {
+            return Ok(Self::Print(crate::config::short_help()));
         }
         if asks_for(arguments, "version") {
             return Ok(Self::Print(version()));
@@ -134,6 +137,15 @@ mod tests {
             assert_eq!(lines.next(), Some("etcd Version: 3.6.14"));
             assert_eq!(lines.next(), Some(concat!("raftd Version: ", env!("CARGO_PKG_VERSION"))));
         }
+    }
+
+    #[test]
+    fn the_short_help_fits_a_screen_and_its_example_is_a_valid_command() {
+        let Ok(Command::Print(text)) = read(&["-h"]) else { panic!("-h prints nothing") };
+        assert!(text.lines().count() <= 24, "{text}");
+        let example = text.split("\n\n").find(|it| it.contains("--name")).unwrap();
+        let words: Vec<_> = example.split_whitespace().skip(1).filter(|it| *it != "\\").collect();
+        assert!(matches!(read(&words), Ok(Command::Serve(_))), "{words:?}");
     }
 
     /// Flags alone mean serve; a word chooses something else; a mistyped word is answered.

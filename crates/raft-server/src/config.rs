@@ -50,6 +50,7 @@ pub use self::clients::ClientConfig;
 pub use self::flag_table::{Group, Row, Support, WORKING, rows};
 pub use self::healing::{Discovery, JoinSecret};
 pub use self::help::help;
+pub(crate) use self::help::short_help;
 pub use self::logs::{LogFormat, LogLevel, LogOutput, LogRotation};
 pub use self::retention::Retention;
 pub use self::tls::Ports;

@@ -269,6 +269,8 @@ fn log_start(config: &Config, identity: MemberIdentity) {
         name_member(id.get(), &name);
     }
     name_member(identity.member.get(), &config.name);
+    let on = |is_on| if is_on { "on" } else { "off" };
+    let console = config.advertise_client_urls.first().filter(|_| config.clients.has_console);
     tracing::info!(
         version = PRODUCT_VERSION,
         etcd_version = ETCD_VERSION,
@@ -277,6 +279,11 @@ fn log_start(config: &Config, identity: MemberIdentity) {
         cluster = %identity.cluster,
         data_dir = %config.data_dir.display(),
         sync_mode = config.sync_mode.name(),
+        healing = on(config.healing.is_some()),
+        backups = on(config.backups.is_some()),
+        client_tls = on(config.listen_client_urls.iter().any(|url| url.scheme().is_tls())),
+        peer_tls = on(config.listen_peer_urls.iter().any(|url| url.scheme().is_tls())),
+        console = console.map_or_else(|| "off".to_owned(), |url| format!("{url}/console")),
         "starting"
     );
     let (flags, own) = (config.member_id(), identity.member);

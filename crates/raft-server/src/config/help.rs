@@ -4,9 +4,14 @@ use std::fmt::Write as _;
 
 use super::flag_table::{Row, Support, WORKING, rows};
 
+/// The text of `-h`, which fits a screen.
+pub(crate) fn short_help() -> String {
+    [USAGE, EXAMPLE].concat()
+}
+
 /// The help text: usage, then the flags by group with their defaults.
 pub fn help() -> String {
-    let mut text = String::from(USAGE);
+    let mut text = [USAGE, RULES].concat();
     for rows in WORKING.chunk_by(|one, next| one.group == next.group) {
         // Writing into a string cannot fail.
         _ = writeln!(text, "\n{}:", rows[0].group.title());
@@ -57,9 +62,22 @@ Usage:
   raftd restore FILE ... create the data directory of a new cluster from a backup
   raftd backup ...       verify or export continuous backups
   raftd recover ...      make a new cluster from one member when a majority is lost
-  raftd help             print this help
+  raftd help             print all flags
   raftd version          print the version
+";
 
+const EXAMPLE: &str = "
+The first of three members; the others get their own name and address:
+
+  raftd --name n1 --data-dir /var/lib/raftd/n1 --self-operation \\
+    --listen-client-urls http://10.0.0.1:2379 --advertise-client-urls http://10.0.0.1:2379 \\
+    --listen-peer-urls http://10.0.0.1:2380 --initial-advertise-peer-urls http://10.0.0.1:2380 \\
+    --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380
+
+The flags are those of etcd, and a few more: 'raftd --help' lists them.
+";
+
+const RULES: &str = "
 Each flag below can also be set by an environment variable, ETCD_ and its name in capitals with _
 for -, but not by both. What a --config-file sets counts before flags and variables.
 
