@@ -207,7 +207,7 @@ pub const REGISTRY: &[Mutant] = &[
         .unseen("a vote has to outlast a whole founding and a wipe; `raft-sim explore` finds it"),
     mutant("I3a", "ID DUR", "A disk that went back keeps its vote."),
     mutant("I3b", "ID DUR", "A replica gives up committed entries that its leader has lost."),
-    mutant("J1", "ID DUR", "An empty member founds a cluster although one with data calls it."),
+    mutant("J1", "ID DUR", "An empty member bootstraps although one with data calls it."),
     mutant("J2", "LIVE", "A copy from before the group grew stops the intact quorum."),
     mutant("J3", "DUR", "Older disks elect a leader beside a member that knows of later commits."),
     mutant("J4", "LIVE", "An empty member keeps the cluster id of its first start."),

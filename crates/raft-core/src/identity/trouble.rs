@@ -192,7 +192,7 @@ impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WaitingForFounders { missing } if missing.is_empty() => {
-                f.write_str("this node is empty, and founds its group after allow_founding")
+                f.write_str("this node is empty, and bootstraps its group after allow_founding")
             }
             Self::WaitingForFounders { missing } => write!(
                 f,

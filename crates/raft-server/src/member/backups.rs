@@ -172,14 +172,14 @@ pub(crate) async fn look_before_founding(member: Arc<Member>, backups: Arc<Backu
                 break;
             }
             Ok(false) => format!(
-                "this member is empty and {location} has backups, so it founds no new cluster: \
-                 start the members that have data; if all disks are lost, stop each member, move \
-                 its data directory away and run raftd restore {location} with its flags; to begin \
-                 without the data, give --backup-url another place"
+                "this member is empty and {location} has backups, so it bootstraps no new \
+                 cluster: start the members that have data; if all disks are lost, stop each \
+                 member, move its data directory away and run raftd restore {location} with its \
+                 flags; to begin without the data, give --backup-url another place"
             ),
             Err(error) => format!(
-                "this member is empty, and founds no cluster until it has seen that {location} has \
-                 no backups: {error}"
+                "this member is empty, and bootstraps no cluster until it has seen that \
+                 {location} has no backups: {error}"
             ),
         };
         backups.state.lock().objection = Some(objection);

@@ -102,15 +102,16 @@ impl Member {
         match trouble {
             Trouble::WaitingForFounders { missing } => self.why_not_founding(missing),
             Trouble::NotAdmitted { holder } if self.config.healing.is_some() => format!(
-                "this member is empty, but {} has data of the cluster, so it founds no new one: \
-                 the leader readmits it once the other members are a quorum, so start those that \
-                 are down; if they serve and nothing happens, run raftctl member readmit {id:x}",
+                "this member is empty, but {} has data of the cluster, so it bootstraps no new \
+                 one: the leader readmits it once the other members are a quorum, so start \
+                 those that are down; if they serve and nothing happens, run raftctl member \
+                 readmit {id:x}",
                 self.name(*holder)
             ),
             Trouble::NotAdmitted { holder } => format!(
-                "this member is empty, but {} has data of the cluster, so it founds no new one: it \
-                 joins once the cluster has a leader; if it lost its disk, run raftctl member \
-                 readmit {id:x}",
+                "this member is empty, but {} has data of the cluster, so it bootstraps no new \
+                 one: it joins once the cluster has a leader; if it lost its disk, run raftctl \
+                 member readmit {id:x}",
                 self.name(*holder)
             ),
             Trouble::MajorityEmpty { empty, survivor, last } => format!(
@@ -194,8 +195,8 @@ impl Member {
             );
         }
         if missing.is_empty() {
-            return "this member is empty, and looks for backups before it founds a cluster, or \
-                    has seen another data directory, which the start of its log names"
+            return "this member is empty, and looks for backups before it bootstraps a cluster, \
+                    or has seen another data directory, which the start of its log names"
                 .to_owned();
         }
         let without = match self.config.initial_cluster_state {
@@ -204,7 +205,7 @@ impl Member {
             }
             ClusterState::New => "a majority of the initial members is enough",
             ClusterState::Auto | ClusterState::Existing => {
-                "only if the cluster has never run, --initial-cluster-state=new founds it \
+                "only if the cluster has never run, --initial-cluster-state=new bootstraps it \
                          with a majority"
             }
         };
