@@ -6,6 +6,7 @@
 //! <!-- raft-bench server; columns: rate | p99 -->    a line for each load, a column per figure
 //! <!-- raft-bench server; rows: memory -->           a line for each row that has this in its name
 //! <!-- raft-bench server -->                         a line for each row
+//! <!-- raft-bench server; without: stale | p50 -->   at the end of any: leaves such rows out
 //! ```
 
 use std::path::PathBuf;
@@ -89,7 +90,11 @@ fn fill(
         let Some((arguments, shown)) = marker(line) else { continue };
         lines.next_if_eq(&"");
         while lines.next_if(|line| line.starts_with('|')).is_some() {}
-        let rows = measure(arguments)?;
+        let (shown, unwanted) = shown.split_once("without: ").unwrap_or((shown, ""));
+        let (shown, mut rows) = (shown.trim_end_matches("; "), measure(arguments)?);
+        for part in unwanted.split(" | ").filter(|part| !part.is_empty()) {
+            rows.retain(|row| !text(&row["name"]).contains(part));
+        }
         let table = match shown.strip_prefix("columns: ") {
             Some(figures) => by_columns(&rows, &figures.split(" | ").collect::<Vec<_>>()),
             None => by_rows(&rows, shown.trim_start_matches("rows: ")),
@@ -195,6 +200,7 @@ fn amount(row: &Value, side: &str) -> String {
         (number, "us") if number >= 1e3 => (number / 1e3, "ms"),
         (number, "us") => (number, "µs"),
         (number, "ms") if number >= 1e3 => (number / 1e3, "s"),
+        (number, "MiB") if number >= 1e4 => (number / 1024.0, "GiB"),
         (number, "byte") if number >= 1e3 => (number / 1e3, "KB"),
         other => other,
     };
@@ -238,6 +244,12 @@ mod tests {
                         |  | ours |\n|---|---:|\n| memory | 8 KB |\n\nAfter.\n";
         assert_eq!(filled(page).unwrap(), expected);
         assert_eq!(filled(expected).unwrap(), expected);
+    }
+
+    #[test]
+    fn unwanted_rows_are_left_out() {
+        let page = filled("<!-- raft-bench core --quick; columns: rate; without: 64 -->").unwrap();
+        assert!(page.contains("| 1 clients") && !page.contains("| 64 clients"), "{page}");
     }
 
     #[test]
