@@ -161,6 +161,11 @@ async fn another_backup_is_refused_after_the_others_have_taken_snapshots_and_res
         }
         if let Some(third) = nodes.get(2) {
             await_refusal(third.raft()).await;
+            third.raft().shutdown().await;
+            let machine = TypedStateMachine::new(Counters::default());
+            let upgraded = start(3).application_version(1).state_machine(machine).start().unwrap();
+            await_refusal(&upgraded).await;
+            upgraded.shutdown().await;
         }
         end(&nodes).await;
     }

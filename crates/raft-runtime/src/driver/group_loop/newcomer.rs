@@ -81,6 +81,7 @@ impl GroupLoop {
     pub(super) fn screen(&mut self, message: Message) -> Option<Message> {
         let (from, committed) = (message.from.node, self.node.state().commit_index());
         let Some(newcomer) = &mut self.watch.newcomer else { return Some(message) };
+        let is_new = self.node.state().log().last().index <= newcomer.origin;
         let is_later = |it: &InstallSnapshot| it.snapshot.last_included.index > committed;
         let has_state = matches!(&message.body, Body::InstallSnapshot(it) if is_later(it));
         if committed > newcomer.origin && !has_state {
@@ -93,7 +94,7 @@ impl GroupLoop {
                 newcomer.leader = Some(from);
                 let own = Arc::clone(&self.running);
                 tokio::spawn(async move {
-                    own.inputs.push(Input::MetLeader(from, own.meet(from, false).await))
+                    own.inputs.push(Input::MetLeader(from, own.meet(from, false, false).await))
                 });
             }
             return Some(message);
@@ -111,7 +112,7 @@ impl GroupLoop {
                 let own = Arc::clone(&self.running);
                 newcomer.peers.insert(from, Peer::Asked(has_state, vec![message]));
                 tokio::spawn(async move {
-                    let likeness = own.meet(from, has_state).await;
+                    let likeness = own.meet(from, has_state, is_new).await;
                     own.inputs.push(Input::Met(from, likeness));
                 });
             }
@@ -189,23 +190,36 @@ impl Running {
     }
 
     /// Compares the backup with that of a leader, or else with what the catalog has recorded.
-    fn has_other_backup(&self, leader: &Description) -> bool {
-        let Some(own) = self.first_fingerprint() else { return false };
+    /// A replica that `is_new` also differs if only other versions have recorded a fingerprint.
+    fn other_backup(&self, leader: &Description, is_new: bool) -> Option<String> {
+        let own = self.first_fingerprint()?;
+        let differs = || {
+            "they were bootstrapped with different states: bootstrap the node with the wrong one \
+             again, on an empty disk, and readmit it"
+                .to_owned()
+        };
         let is_comparable = leader.version == self.application_version;
         if let Some(theirs) = first_fingerprint(&leader.fingerprints).filter(|_| is_comparable) {
-            return own != theirs;
+            return (own != theirs).then(differs);
         }
         let own_history = self.shared.status.borrow().membership.history().map(History::id);
         let catalog = self.knowledge.catalog.lock();
-        let verdicts = catalog.of(self.group).iter().filter_map(|it| {
+        let recorded = catalog.of(self.group).iter().filter_map(|it| {
             let GroupFact::Backup { history, version, fingerprint } = *it else { return None };
-            ((history, version) == (own_history, self.application_version))
-                .then_some(fingerprint != own)
+            (history == own_history).then_some((version, fingerprint))
         });
-        verdicts.min().unwrap_or(false)
+        let is_own = |version| version == self.application_version;
+        let (version, theirs) = recorded.max_by_key(|it| (is_own(it.0), it.1 == own))?;
+        if is_own(version) || !is_new || theirs == own {
+            return (is_own(version) && theirs != own).then(differs);
+        }
+        Some(format!(
+            "the group began with version {version} of the program, so the backups cannot be \
+             compared: start this node with that version, or with an empty disk, and readmit it"
+        ))
     }
 
-    async fn meet(&self, node: NodeId, with_state: bool) -> Likeness {
+    async fn meet(&self, node: NodeId, with_state: bool, is_new: bool) -> Likeness {
         let (heard_at, peer) = (Instant::now(), self.knowledge.peer(node));
         let mut peer = peer.lock().await;
         // One answer counts for all groups that the peer had started when it was asked.
@@ -235,14 +249,8 @@ impl Running {
             }
         }
         // A snapshot replaces the backup.
-        if !with_state && self.has_other_backup(&theirs) {
-            return Likeness::Differs(
-                "they were bootstrapped with different states: bootstrap the node with the wrong \
-                 one again, on an empty disk, and readmit it"
-                    .to_owned(),
-            );
-        }
-        Likeness::Same
+        let reason = self.other_backup(&theirs, is_new).filter(|_| !with_state);
+        reason.map_or(Likeness::Same, Likeness::Differs)
     }
 }
 
