@@ -138,14 +138,20 @@ impl GroupHost {
         deletion: Deletion,
     ) -> Result<(), StartError> {
         let deadline = Instant::now() + self.inner.settings.operation_timeout;
+        let mut has_halted = false;
         loop {
             let is_meant = |it: GroupInfo| {
                 it.history().is_none() || deletion.only.is_none_or(|only| only == it.history())
             };
             if !self.info(id).is_none_or(is_meant) {
+                // The round before has stopped a history that began meanwhile.
+                if has_halted {
+                    drop(self.restart(id).await);
+                }
                 return Err(StartError::AlreadyRunning { group: id });
             }
             self.halt(id, "it is being deleted").await;
+            has_halted = true;
             match self.unblocked(move |host| host.delete(id, deletion)).await {
                 // Another deletion was first.
                 Err(StartError::AlreadyRunning { .. }) if Instant::now() < deadline => {}

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_core::{EntryId, GroupId};
+use raft_core::{EntryId, GroupId, Trouble};
 use raft_storage::{LogState, Storage, newest_membership};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -187,7 +187,17 @@ impl GroupHost {
         let Ok(group) = self.unblocked(|host| host.start_reserved(queue)).await else { return };
         let (id, mut status) = (group.group(), group.status());
         let has_entries = async { status.wait_for(|it| it.last != EntryId::ZERO).await.is_ok() };
-        if timeout(UNUSED_TIME_MAX, has_entries).await.is_ok() {
+        // An empty replica that has met a history which was replaced takes nothing of the next.
+        let is_misled = async {
+            while !group.troubles().iter().any(|it| matches!(it, Trouble::TwoHistories { .. })) {
+                sleep(self.inner.settings.config.election_timeout_max).await;
+            }
+        };
+        let is_used = tokio::select! {
+            ended = timeout(UNUSED_TIME_MAX, has_entries) => ended.is_ok(),
+            () = is_misled => false,
+        };
+        if is_used {
             // The facts of a group must not be lost with the nodes that it leaves.
             if !self.catalog().has_group(id) {
                 Introductions::new(&self).exchange(&[]).await;

@@ -75,10 +75,11 @@ impl Catalog {
         // An operation may not have known the history of a split. Version 0.2 records none, and a
         // recovery adds no doubt to the history that it continues.
         let is_recorded = |it: HistoryId| self.of(group).contains(&GroupFact::Begun(it));
+        let has_twins = self.beginnings(group) > 1;
         let is_unknown = |split: &SplitFact| {
             let is_named = own.iter().flat_map(|it| &it.parts).any(|it| it.0 == split.new);
             let mut both = line[line.len() - 1].into_iter().chain(split.history);
-            !is_named && !line.contains(&split.history) && both.any(is_recorded)
+            !is_named && !line.contains(&split.history) && (has_twins || both.any(is_recorded))
         };
         let (regained, given): (Vec<&SplitFact>, Vec<_>) = self
             .splits(group)
@@ -87,6 +88,13 @@ impl Catalog {
         // A history that had not heard of a split may have made it again, to the same id.
         let is_given = |new: &GroupId| given.iter().any(|it| it.new == *new);
         regained.iter().map(|it| it.new).filter(|new| !is_given(new)).collect()
+    }
+
+    /// How often a group was created or split off. Nodes that are apart can use one id twice.
+    fn beginnings(&self, group: GroupId) -> usize {
+        let creations = self.of(group).iter().filter(|it| matches!(it, GroupFact::Created(_)));
+        let splits = self.source_of(group).into_iter().flat_map(|old| self.splits(old));
+        creations.count() + splits.filter(|it| it.new == group).count()
     }
 
     /// Whether the operation that began the history `by` has seen entries of the `old` one.

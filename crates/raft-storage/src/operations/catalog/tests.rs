@@ -138,6 +138,16 @@ fn a_split_that_a_history_has_missed_and_made_again_leaves_it_no_part() {
 }
 
 #[test]
+fn a_group_that_was_created_twice_may_have_the_part_that_its_twin_has_split_off() {
+    let mut catalog = Catalog::default();
+    catalog.learn([split_of(10)]);
+    for (founders, parts) in [(1, vec![]), (2, vec![NEW])] {
+        catalog.learn([Fact::Group(OLD, GroupFact::Created(founders))]);
+        assert_eq!(catalog.regained_parts(OLD, Some(HistoryId::new(11))), parts);
+    }
+}
+
+#[test]
 fn a_group_that_was_split_off_counts_although_no_node_shows_it() {
     let mut catalog = Catalog::default();
     catalog.learn([split_of(10)]);
