@@ -15,14 +15,14 @@ use tokio::time::{MissedTickBehavior, interval};
 const CALLS: usize = {
     // The request and its answer, and for each follower entries, an answer and the commit index.
     let (sends, receives) = (1 + 2 * 3, 1 + 2 * 3);
-    // The thread of the client and the thread of the protocol wake each other.
-    let wakes = 2;
+    // The thread of the protocol and that of the client wake each other, as it and each disk do.
+    let wakes = 2 + 2 * 3;
     // A thread waits for each message and wake-up.
     let (waits, writes) = (receives + wakes, 3);
     sends + receives + wakes + waits + writes + POLLS
 };
 
-/// Each member polls its sockets once before it leaves its runtime to write the log.
+/// Each member may poll its sockets once, when its loop yields to the connections.
 const POLLS: usize = 3;
 
 /// The calls for each put that timers cause: heartbeats, pings, and checks of the disk thread.
