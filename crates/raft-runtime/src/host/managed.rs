@@ -173,8 +173,11 @@ impl GroupHost {
         while let Some(id) =
             tokio::select! { id = wanted.recv() => id, _ = stopped.changed() => None }
         {
+            // A leader that has not heard of the end would fill a replica that was just deleted.
+            let has_ended = self.catalog().has_ended(id);
             let idle = self.inner.idle.lock();
-            if idle.contains_key(&id) || self.inner.is_stopping.load(Ordering::SeqCst) {
+            if has_ended || idle.contains_key(&id) || self.inner.is_stopping.load(Ordering::SeqCst)
+            {
                 continue;
             }
             if let Ok(queue) = self.reserve(id) {
