@@ -2,17 +2,15 @@
 //! than once: `cargo run --example own_storage`
 #![expect(clippy::print_stdout, reason = "an example shows what it did")]
 use std::collections::BTreeMap;
-use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use raft_runtime::port::{
     Entry, GroupId, Identity, Index, LogState, Persist, Restored, SnapshotError, SnapshotManager,
     Storage, StorageError, StorageStats,
 };
 use raft_runtime::{Consistency, InMemoryStateMachine, Loopback, Raft, RaftConfig};
-use redb::{Database, Error};
+use redb::Database;
 
 mod own_storage_tables;
 
@@ -23,13 +21,6 @@ struct InRedb {
     groups: BTreeMap<GroupId, LogState>,
     /// The error of a write. It is final, because what the file holds since is unknown.
     failed: Option<StorageError>,
-}
-
-impl InRedb {
-    fn error(&self, operation: &'static str, error: Error) -> StorageError {
-        let (path, source) = (self.path.clone(), Arc::new(io::Error::other(error)));
-        StorageError::Io { operation, path, source }
-    }
 }
 
 impl Storage for InRedb {
@@ -44,8 +35,7 @@ impl Storage for InRedb {
             let (path, expected) = (self.path.clone(), Box::new(identity));
             return Err(StorageError::Foreign { path, found, expected });
         }
-        let written = self.write_identity(identity);
-        written.map_err(|error| self.error("initialize", error))?;
+        self.write_identity(identity).map_err(|error| self.error("initialize", error))?;
         self.identity = Some(identity);
         Ok(())
     }
@@ -70,9 +60,7 @@ impl Storage for InRedb {
             state.persist(write).map_err(|broken| StorageError::Rule { group: *group, broken })
         });
         let write = |()| self.write(batch).map_err(|error| self.error("write", error));
-        let written = checked.and_then(write);
-        self.failed = written.clone().err();
-        written
+        checked.and_then(write).inspect_err(|error| self.failed = Some(error.clone()))
     }
     fn entries(
         &mut self,

@@ -1,12 +1,14 @@
 //! The part of `own_storage.rs` that knows the database: what it reads and writes.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
 use raft_runtime::port::{
     Bytes, ClusterId, Entry, GroupId, Identity, Incarnation, Index, LogState, NodeId, Peer,
-    Persist, decode_entry, encode_entry,
+    Persist, StorageError, decode_entry, encode_entry,
 };
 use redb::{Database, Error, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 
@@ -22,6 +24,11 @@ const ENTRIES: TableDefinition<'_, (u64, u64), &[u8]> = TableDefinition::new("en
 const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
 
 impl InRedb {
+    pub(super) fn error(&self, operation: &'static str, error: Error) -> StorageError {
+        let (path, source) = (self.path.clone(), Arc::new(io::Error::other(error)));
+        StorageError::Io { operation, path, source }
+    }
+
     pub(super) fn open(path: &Path) -> Result<Self, Error> {
         let database = Database::create(path)?;
         let begun = database.begin_write()?;

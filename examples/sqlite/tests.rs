@@ -21,6 +21,11 @@ impl Workload for Counters {
     }
 }
 
+fn empty_database() -> impl FnMut(&str) -> crate::statements::Answer {
+    let mut db = Sqlite::open(":memory:".into()).unwrap();
+    move |sql| db.apply((sql.to_owned(), Vec::new())).unwrap()
+}
+
 #[test]
 fn no_statement_is_skipped_or_repeated_whatever_happens_to_the_files() {
     let (directory, count) = (tempfile::tempdir().unwrap(), AtomicU64::new(0));
@@ -33,33 +38,26 @@ fn no_statement_is_skipped_or_repeated_whatever_happens_to_the_files() {
 
 #[test]
 fn a_statement_that_would_stop_or_part_the_nodes_gets_an_answer() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut db = Sqlite::open(directory.path().join("db")).unwrap();
-    let mut run = |sql: &str| db.apply((sql.to_owned(), Vec::new())).unwrap();
+    let mut run = empty_database();
     for sql in ["", "-- note", "END", "ATTACH ':memory:' AS a", "SELECT * FROM pragma_page_count"] {
         assert!(run(sql).unwrap_err().starts_with("a replicated statement"), "{sql}");
     }
     assert_eq!(run("SELECT CASE WHEN 1 THEN CAST(x'ff' AS TEXT) END").unwrap(), [["\u{fffd}"]]);
-    run("DROP TABLE IF EXISTS t").unwrap();
 }
 
 #[test]
 fn a_statement_that_is_repeated_has_the_columns_of_the_present_table() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut db = Sqlite::open(directory.path().join("db")).unwrap();
-    let mut run = |sql: &str| db.apply((sql.to_owned(), Vec::new())).unwrap().unwrap();
-    run("CREATE TABLE t AS SELECT 1 AS a");
-    assert_eq!(run("SELECT * FROM t"), [["1"]]);
-    run("ALTER TABLE t ADD b DEFAULT 2");
-    assert_eq!(run("SELECT * FROM t"), [["1", "2"]]);
+    let mut run = empty_database();
+    run("CREATE TABLE t AS SELECT 1 AS a").unwrap();
+    assert_eq!(run("SELECT * FROM t").unwrap(), [["1"]]);
+    run("ALTER TABLE t ADD b DEFAULT 2").unwrap();
+    assert_eq!(run("SELECT * FROM t").unwrap(), [["1", "2"]]);
 }
 
 #[test]
 fn a_statement_that_had_nothing_to_do_has_its_effect_when_it_is_repeated() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut db = Sqlite::open(directory.path().join("db")).unwrap();
-    let mut run = |sql: &str| db.apply((sql.to_owned(), Vec::new())).unwrap();
-    run("CREATE TABLE t (n)").unwrap();
+    let mut run = empty_database();
+    run("DROP TABLE IF EXISTS t").and_then(|_| run("CREATE TABLE t (n)")).unwrap();
     for drop in ["DROP TRIGGER IF EXISTS fee", "/* migration */ DROP TRIGGER IF EXISTS fee"] {
         assert_eq!(run(drop).is_ok(), drop.starts_with("DROP"));
         run("CREATE TRIGGER fee AFTER INSERT ON t BEGIN SELECT 1; END").unwrap();
@@ -69,9 +67,7 @@ fn a_statement_that_had_nothing_to_do_has_its_effect_when_it_is_repeated() {
 
 #[test]
 fn a_statement_that_fails_half_way_changes_nothing() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut db = Sqlite::open(directory.path().join("db")).unwrap();
-    let mut run = |sql: &str| db.apply((sql.to_owned(), Vec::new())).unwrap();
+    let mut run = empty_database();
     run("CREATE TABLE t (n INTEGER) STRICT").unwrap();
     run("INSERT INTO t VALUES (100), (101)").unwrap();
     run("UPDATE t SET n = n * 1.5").unwrap_err();
@@ -81,15 +77,13 @@ fn a_statement_that_fails_half_way_changes_nothing() {
 #[test]
 fn a_file_that_takes_the_place_of_an_open_one_gives_no_view() {
     let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("data/db");
-    std::fs::create_dir(directory.path().join("data")).unwrap();
+    let [data, path] = ["data", "data/db"].map(|it| directory.path().join(it));
+    std::fs::create_dir(&data).unwrap();
     let mut db = Sqlite::open(path.clone()).unwrap();
-    db.commit(&[(0, Some("position".into()))], false).unwrap();
-    db.view().unwrap();
-    std::fs::rename(directory.path().join("data"), directory.path().join("old")).unwrap();
-    std::fs::create_dir(directory.path().join("data")).unwrap();
-    drop(Sqlite::open(path).unwrap());
-    assert!(db.view().is_err());
+    db.commit(&[(0, Some("position".into()))], false).and_then(|()| db.view()).unwrap();
+    std::fs::rename(&data, data.with_extension("old")).unwrap();
+    std::fs::create_dir(&data).unwrap();
+    assert!(Sqlite::open(path).is_ok() && db.view().is_err());
 }
 
 #[test]

@@ -244,9 +244,10 @@ async fn a_node_that_cannot_ask_its_leader_for_the_backup_takes_no_entries() {
     let (sender, mut requests) = mpsc::unbounded_channel();
     let third = bootstrapped(3, [30, 70]).transport(Crowded(network.join(), sender));
     let third = third.replicate(Counters::default()).unwrap();
+    let serves = async { while third.read(Linearizable, |_| ()).await.is_err() {} };
     tokio::select! {
         () = async { for _ in 0..20 { requests.recv().await; } } => {}
-        () = async { while third.read(Linearizable, |_| ()).await.is_err() {} } => panic!("it serves"),
+        () = serves => panic!("it serves"),
     }
     third.raft().shutdown().await;
     end(&nodes).await;

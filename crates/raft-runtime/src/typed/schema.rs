@@ -151,7 +151,8 @@ impl Shape {
                 let emptied = || match (first(self, program), first(program, self)) {
                     (None, None) => None,
                     (before, now) => {
-                        let [before, now] = [before, now].map(|it| it.unwrap_or("missing".into()));
+                        let [before, now] =
+                            [before, now].map(|it| it.unwrap_or_else(|| "missing".into()));
                         Some(("field 0".to_owned(), before, now))
                     }
                 };

@@ -103,9 +103,8 @@ impl Member {
             Trouble::WaitingForFounders { missing } => self.why_not_founding(missing),
             Trouble::NotAdmitted { holder } if self.config.healing.is_some() => format!(
                 "this member is empty, but {} has data of the cluster, so it bootstraps no new \
-                 one: the leader readmits it once the other members are a quorum, so start \
-                 those that are down; if they serve and nothing happens, run raftctl member \
-                 readmit {id:x}",
+                 one: the leader readmits it once the others are a quorum, so start those that \
+                 are down; if they serve and nothing happens, run raftctl member readmit {id:x}",
                 self.name(*holder)
             ),
             Trouble::NotAdmitted { holder } => format!(

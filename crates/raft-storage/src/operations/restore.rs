@@ -70,9 +70,9 @@ impl Beginning {
         history.is_none() || self.replaces.contains_key(&history)
     }
 
-    /// Notes the splits that the log of a survivor has, and returns whether it may drop the parts of
-    /// those that it has missed. A pending split that is not `known` may never have been committed,
-    /// so its part may have the only copy of some keys. Then the other groups stop as orphans.
+    /// Notes the splits that the log of a survivor has, and returns whether it may drop the parts
+    /// of those that it has missed. A pending split that is not `known` may never have been
+    /// committed, so its part may have the only copy of some keys. Other groups are orphans then.
     pub fn compare_log(
         &mut self,
         last_split: Index,
