@@ -43,7 +43,8 @@ impl Raft {
 
     /// Waits until all members run this version of the application or a later one. From then on
     /// they know the commands that came with it: propose these only afterwards. A member that is
-    /// down counts if all members have run that version before. There is no time limit.
+    /// down counts if all members have run that version before. It needs a quorum, and has no
+    /// time limit.
     ///
     /// # Errors
     ///

@@ -273,7 +273,7 @@ impl GroupHost {
     /// that is on the disk already is not changed, so this can be called at each start, until the
     /// node has left the group. The group begins only once its members have asked each other
     /// whether it exists ([`RaftConfig::with_founding`]), so a node that has lost its disk does not
-    /// begin it again.
+    /// begin it again. For a group that was deleted, the call only logs a warning.
     ///
     /// Other nodes are added later ([`Raft::add_member`](crate::Raft::add_member)); there,
     /// [`group`](Self::group) alone is enough.

@@ -59,8 +59,8 @@ use crate::typed::state_lock::StateLock;
 ///
 /// A snapshot is a clone of the state, taken between two commands and written in the background.
 /// Use types that are cheap to clone, such as `Arc`, in a large state, but none whose clones share
-/// changes, such as `Arc<Mutex<_>>`. For a state larger than memory,
-/// implement [`Database`](crate::database::Database) instead.
+/// changes, such as `Arc<Mutex<_>>`. For a state larger than memory, implement
+/// [`Database`](crate::database::Database) instead.
 pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// A command that changes the state.
     type Command: Serialize + DeserializeOwned + Send;
