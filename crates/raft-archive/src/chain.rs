@@ -28,6 +28,27 @@ pub(crate) fn follows(log: &File, earlier: &File) -> bool {
         || log.piece.after == Some(earlier.index()) && agree(log.link[0], earlier.link[1])
 }
 
+/// The numbers of the files with the revision of a full backup that lead to it without a gap,
+/// oldest first. The seal of a missing file still joins its neighbors.
+pub(crate) fn past_of(full: &File, files: &[File]) -> Vec<usize> {
+    let (mut past, mut from) = (Vec::<usize>::new(), full.index());
+    for (number, file) in files.iter().enumerate().rev() {
+        let leads_to = |later: &File| {
+            later.index() == file.index() && agree(later.link[1], file.link[1])
+                || !later.is_full() && follows(later, file)
+        };
+        if (from..=full.index()).contains(&file.index())
+            && file.piece.end.revision == full.piece.end.revision
+            && past.iter().rev().map(|it| &files[*it]).chain([full]).any(leads_to)
+        {
+            from = from.min(file.piece.after.unwrap_or(from));
+            past.push(number);
+        }
+    }
+    past.reverse();
+    past
+}
+
 impl<'a> Chains<'a> {
     pub(crate) fn new(files: &'a [File], is_usable: impl Fn(&File) -> bool) -> Self {
         let mut ways: Vec<Option<Way>> = Vec::with_capacity(files.len());

@@ -1,7 +1,7 @@
 //! Which files a restore reads.
 
 use super::Target;
-use crate::chain::Chains;
+use crate::chain::{Chains, past_of};
 use crate::seal::{COPIES_MAX, File};
 use crate::{Error, Position};
 
@@ -44,7 +44,19 @@ pub(super) fn way_to(
     let is_same = |file: &File| {
         file.is_full() && !file.is_missing && target == Target::Revision(file.piece.end.revision)
     };
-    let last = match (by_log.or_else(|| files.iter().position(is_same)), newest) {
+    // Files before a gap may be of a second writer, so a later full backup of the revision wins.
+    let past = files.iter().rfind(|it| is_same(it)).map_or_else(Vec::new, |it| past_of(it, files));
+    let is_cut_off = |number: &usize| {
+        let file = &files[*number];
+        target == Target::Revision(file.piece.end.revision)
+            && file.link[1] != 0
+            && past.last().is_some_and(|it| files[*it].link[1] != 0 && number < it)
+            && !past.contains(number)
+    };
+    let by_log = by_log.filter(|it| !is_cut_off(it));
+    let by_log = by_log.or_else(|| past.iter().copied().find(has_target));
+    let by_full = || (0..files.len()).find(|it| is_same(&files[*it]) && !is_cut_off(it));
+    let last = match (by_log.or_else(by_full), newest) {
         (Some(number), _) => number,
         (None, Some((number, file))) if file.index() == end => number,
         (None, Some((_, file))) => {
@@ -142,6 +154,22 @@ mod tests {
     fn a_gap_includes_the_file_of_another_past() {
         let files = [file(None, 1), File { link: [7, 8], ..file(Some(1), 3) }];
         assert!(matches!(way_to(Target::Newest, &files, 3, &[]), Err(Error::Gap { last: 3, .. })));
+    }
+
+    #[test]
+    fn a_revision_comes_from_files_that_lead_to_its_last_full_backup() {
+        let at_five = |mut file: File| {
+            file.piece.end.revision = 5;
+            file
+        };
+        let (own, last) = (at_five(file(Some(1), 2)), at_five(file(None, 4)));
+        let of_clone = File { link: [1, 9], ..at_five(file(Some(1), 3)) };
+        let lost = File { is_missing: true, ..at_five(file(Some(2), 4)) };
+        let way = |files: &[File]| way_to(Target::Revision(5), files, 4, &[]).unwrap();
+        assert_eq!(way(&[file(None, 1), own, of_clone, last]), [3]);
+        assert_eq!(way(&[file(None, 1), at_five(file(None, 3)), last]), [2]);
+        assert_eq!(way(&[file(None, 1), own, of_clone, lost, last]), [0, 1]);
+        assert_eq!(way(&[file(None, 1), own, File::unsealed(last.piece)]), [0, 1]);
     }
 
     #[test]

@@ -165,7 +165,7 @@ fn caveat(target: Target, replayed: &Replayed) -> Option<&'static str> {
              the time of a restart or of a wrong clock; --to-revision reaches each of them",
         ),
         Target::Revision(_) if replayed.may_be_later => Some(
-            "only a full backup has this revision, so it may have later changes to users, roles \
+            "this revision comes from a full backup, so it may have later changes to users, roles \
              and leases",
         ),
         Target::Newest | Target::Revision(_) | Target::Time(_) => None,
