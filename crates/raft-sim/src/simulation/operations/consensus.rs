@@ -131,7 +131,7 @@ impl World {
         for (node, id) in all {
             let own = self.nodes[&node].replicas.get(&id).filter(|it| it.runs()).cloned();
             let Some(own) = own.filter(|_| !self.nodes[&node].is_down) else { continue };
-            self.write_part(node, id, &own)?;
+            self.write_part(node, id, &own, load)?;
             let peers = || {
                 self.replicas()
                     .filter(|it| it.0 != node && it.1 == id && it.2.history() == own.history())
@@ -158,7 +158,10 @@ impl World {
     }
 
     fn lead(&mut self, node: NodeId, id: GroupId, own: &Replica, load: u64) {
-        let other = self.draw_node();
+        // A calm may not depend on luck, which a run loses when it is shrunk.
+        let mut learners = own.membership.promotions().keys().copied().filter(|_| load == 0);
+        let other = learners.find(|it| self.follows(node, id, own, *it));
+        let other = other.unwrap_or_else(|| self.draw_node());
         if other != node && self.follows(node, id, own, other) {
             self.copy(other, id, own, false);
             if own.membership.promotions().contains_key(&other) {
@@ -206,9 +209,15 @@ impl World {
     }
 
     /// Writes the new group of a pending split, sooner or later.
-    fn write_part(&mut self, node: NodeId, old: GroupId, own: &Replica) -> Result<(), String> {
+    fn write_part(
+        &mut self,
+        node: NodeId,
+        old: GroupId,
+        own: &Replica,
+        load: u64,
+    ) -> Result<(), String> {
         let Some((id, split, part)) = own.shard.pending.as_deref() else { return Ok(()) };
-        if self.may_write(node, split) && self.choices.chance(SITE, 400_000) {
+        if self.may_write(node, split) && (load == 0 || self.choices.chance(SITE, 400_000)) {
             self.record(node, [Fact::of_split(old, *id, split)])?;
             let (membership, shard) = (split.first_membership(), part.clone());
             self.start(
