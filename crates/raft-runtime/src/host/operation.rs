@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use raft_core::{GroupId, NodeId, StateMachine};
+use raft_core::{GroupId, HistoryId, NodeId, StateMachine};
 use raft_storage::Applier;
 use raft_storage::operations::{Cut, Place, Places, Plan, Planner, Step, Survey, Task};
 use tokio::task::JoinSet;
@@ -105,8 +105,8 @@ enum Goal {
     Recover,
     Restore(GroupId, Backup),
     Split(Cut),
-    /// It has whether the end of the group is recorded.
-    Delete(GroupId, bool),
+    /// It has the histories that the call saw when it recorded the end of the group.
+    Delete(GroupId, Option<Vec<HistoryId>>),
 }
 
 /// A rebalance asks for at most this multiple of the transfers that were needed at first. Groups
@@ -204,7 +204,7 @@ impl GroupHost {
     /// for a day. It waits only until the members that do not answer are no majority; those delete
     /// their replicas when they are back. The id cannot be created again.
     pub fn delete_group(&self, id: GroupId) -> Operation {
-        self.operation(Goal::Delete(id, false), None)
+        self.operation(Goal::Delete(id, None), None)
     }
 
     fn operation(&self, goal: Goal, nodes: Option<Vec<Node>>) -> Operation {
@@ -380,7 +380,7 @@ impl Operation {
             !catalog.splits(id).is_empty()
                 || catalog.source_of(id).is_some()
                 || survey.may_run_elsewhere(id)
-        } else if let Goal::Delete(id, false) = self.goal {
+        } else if let Goal::Delete(id, None) = self.goal {
             survey.groups.contains_key(&id) && survey.may_run_elsewhere(id)
         } else {
             matches!(self.goal, Goal::Recover) && Planner::new(survey, places).would_replace()
@@ -428,12 +428,12 @@ impl Operation {
                 let task = backup.next_task(&self.host, *id, &planner, rules).await?;
                 task.map(|task| (*id, task)).into_iter().collect()
             }
-            Goal::Delete(id, has_ended) => {
+            Goal::Delete(id, seen) => {
                 if !silent.is_empty() {
                     return Ok([(*id, Task::Steps(Vec::new()))].into());
                 }
                 let is_silent = |node| !survey.answers(node) && !self.lost.contains(&node);
-                let task = self.host.plan_deletion(*id, has_ended, &planner, is_silent).await?;
+                let task = self.host.plan_deletion(*id, seen, &planner, is_silent).await?;
                 return Ok(task.map(|task| (*id, task)).into_iter().collect());
             }
         };

@@ -100,12 +100,12 @@ impl GroupHost {
     pub(super) async fn plan_deletion(
         &self,
         id: GroupId,
-        has_ended: &mut bool,
+        seen: &mut Option<Vec<HistoryId>>,
         planner: &Planner<'_>,
         is_silent: impl Fn(NodeId) -> bool,
     ) -> Result<Option<Task>, OperationError> {
-        if *has_ended {
-            return Ok(planner.delete(id));
+        if let Some(seen) = seen {
+            return Ok(planner.delete(id, seen));
         }
         let facts = match planner.endings(id, is_silent) {
             Ok(facts) => facts,
@@ -122,7 +122,7 @@ impl GroupHost {
             reason: error.to_string(),
         };
         self.learn(facts).await.map_err(failed)?;
-        *has_ended = true;
+        *seen = Some(planner.survey.histories(id));
         Ok(Some(Task::Waits("it ends".to_owned())))
     }
 }

@@ -54,7 +54,7 @@ impl Planner<'_> {
             let is_over =
                 |it| has_ended && !is_in_doubt(it) || matches!(it, Standing::Ended { .. });
             let is_clear = group.retired.values().all(|it| is_over(it.1));
-            return if is_clear { self.delete(id) } else { Some(Task::Conflict) };
+            return if is_clear { self.delete(id, &[]) } else { Some(Task::Conflict) };
         }
         let is_unborn = is_split_off && group.leader.is_none();
         let has_data = |node| {

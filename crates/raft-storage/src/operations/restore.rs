@@ -284,12 +284,15 @@ impl Planner<'_> {
         Ok(histories.into_iter().map(ended).collect())
     }
 
-    /// Discards the replicas of a group whose end is recorded.
-    pub fn delete(&self, id: GroupId) -> Option<Task> {
+    /// Discards the replicas of a group whose end was recorded by a call that had `seen` replicas
+    /// of these histories.
+    pub fn delete(&self, id: GroupId, seen: &[HistoryId]) -> Option<Task> {
         let group = self.survey.groups.get(&id)?;
-        if !group.membership.is_empty()
-            || group.retired.values().any(|it| it.1 == Standing::Revived)
-        {
+        let is_unknown = |(it, standing): &(Replica, Standing)| {
+            *standing == Standing::Revived
+                || is_in_doubt(*standing) && it.history().is_some_and(|it| !seen.contains(&it))
+        };
+        if !group.membership.is_empty() || group.retired.values().any(is_unknown) {
             return Some(Task::Conflict);
         }
         // A leader would start the replicas again.

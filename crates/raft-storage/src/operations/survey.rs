@@ -167,6 +167,16 @@ impl Survey {
         self.catalog.family(id).iter().any(|id| self.groups.get(id).is_some_and(Group::has_data))
     }
 
+    /// The history of each replica of a group.
+    pub fn histories(&self, id: GroupId) -> Vec<HistoryId> {
+        self.groups
+            .get(&id)
+            .into_iter()
+            .flat_map(Group::all)
+            .filter_map(|it| it.1.history())
+            .collect()
+    }
+
     /// The histories of a group that are not replaced or ended, and that only the catalog shows.
     pub(super) fn unseen_histories(&self, id: GroupId) -> impl Iterator<Item = HistoryId> {
         let replicas = self.groups.get(&id).into_iter().flat_map(Group::all);

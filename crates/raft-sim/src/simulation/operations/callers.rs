@@ -21,7 +21,7 @@ pub(super) enum Goal {
     Restored(GroupId, HistoryId),
     NotRestored(GroupId),
     Delete(GroupId),
-    Deleted(GroupId),
+    Deleted(GroupId, Vec<HistoryId>),
     /// One member leaves after the other.
     Remove(GroupId),
 }
@@ -191,11 +191,11 @@ impl World {
                     self.condemned.extend(histories(id));
                     self.ended.extend(histories(id).map(|it| (it, disk)));
                     self.record(caller.node, facts)?;
-                    caller.goal = Goal::Deleted(id);
+                    caller.goal = Goal::Deleted(id, survey.histories(id));
                     (id, waits())
                 }
             },
-            Goal::Deleted(id) => (id, planner.delete(id)),
+            Goal::Deleted(id, seen) => (id, planner.delete(id, &seen)),
             Goal::Remove(id) => (id, None),
         };
         Ok(task.map(|task| (id, task)).into_iter().collect())

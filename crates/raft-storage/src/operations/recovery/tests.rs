@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raft_core::{Incarnation, Member, Membership, Term};
 
 use super::*;
-use crate::operations::{Catalog, Fact, Places, SplitFact, Survey};
+use crate::operations::{Catalog, Fact, Places, Replacement, SplitFact, Survey};
 
 const OLD: HistoryId = HistoryId::new(1);
 const NEW: HistoryId = HistoryId::new(2);
@@ -186,4 +186,23 @@ fn a_survivor_inside_of_a_split_does_not_begin_a_group_that_was_deleted_since() 
         Planner::new(&survey, &Places::new()).recover().contains_key(&new)
     });
     assert_eq!(begins, [true, false]);
+}
+
+#[test]
+fn a_deletion_keeps_later_entries_of_a_replaced_history_that_it_sees_only_after_the_end() {
+    let (id, node, upto) = (GroupId::ZERO, nodes()[0], entry(3, 4));
+    let (parts, outlasts) = Default::default();
+    let (old, continues) = (Some(OLD), false);
+    let replaces = Replacement { old, by: NEW, upto, continues, last_split: ALL, parts, outlasts };
+    let ended = GroupFact::Ended { history: Some(NEW), upto: SINCE, keeps_copy: true };
+    let facts = [GroupFact::Replaces(replaces.into()), GroupFact::Begun(NEW), ended];
+    let mut catalog = Catalog::default();
+    catalog.learn(facts.map(|it| Fact::Group(id, it)));
+    let (disk, stopped) = answers(node).swap_remove(3).unwrap();
+    let survey =
+        Survey::new([(node, disk)].into(), [(id, [(node, stopped)].into())].into(), catalog);
+    let places = Places::new();
+    let planner = Planner::new(&survey, &places);
+    assert_eq!(planner.delete(id, &[NEW]), Some(Task::Conflict));
+    assert!(matches!(planner.delete(id, &survey.histories(id)), Some(Task::Steps(_))));
 }
