@@ -1,11 +1,12 @@
 //! The statements that all nodes can run alike.
 use raft_runtime::FatalError;
 use rusqlite::ErrorCode::{ConstraintViolation, TooBig, TypeMismatch, Unknown};
-use rusqlite::types::ValueRef;
+use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, Row, params_from_iter};
+use serde_json::Value as Json;
 
-/// SQL, and its parameters. Columns convert text to their types.
-pub(crate) type Statement = (String, Vec<String>);
+/// SQL, and its parameters.
+pub(crate) type Statement = (String, Vec<Json>);
 
 /// The rows, or an error that all nodes get.
 pub(crate) type Answer = Result<Vec<Vec<String>>, String>;
@@ -41,6 +42,9 @@ pub(crate) fn admit(copy: &Connection) -> Result<(), FatalError> {
 pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlite::Result<Answer> {
     if let Err(refusal) = check_words(sql) {
         return Ok(Err(refusal));
+    } else if sql.matches(';').count() > 100 {
+        // The driver recurses for each statement of a script, until the stack overflows.
+        return Ok(Err("a replicated statement has over 100 semicolons: split it".to_owned()));
     }
     let first = sql.split_whitespace().next().unwrap_or_default().to_lowercase();
     let is_schema = ["create", "drop", "reindex"].contains(&&*first);
@@ -52,13 +56,24 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
         if statement.readonly() && statement.column_count() == 0 && !is_schema {
             return Ok(Err("a replicated statement has to write or to return rows".to_owned()));
         }
-        statement.query_map(params_from_iter(parameters), texts)?.collect::<Result<_, _>>().map(Ok)
+        let parameters = params_from_iter(parameters.iter().map(parameter));
+        statement.query_map(parameters, texts)?.collect::<Result<_, _>>().map(Ok)
     });
     match rows.as_ref().err().and_then(Error::sqlite_error_code) {
         None | Some(ConstraintViolation | TooBig | TypeMismatch | Unknown) => {
             Ok(rows.unwrap_or_else(|error| Err(error.to_string())))
         }
         Some(_) => rows,
+    }
+}
+
+fn parameter(json: &Json) -> Value {
+    match json {
+        Json::Null => Value::Null,
+        Json::Bool(it) => (*it).into(),
+        Json::Number(it) => it.as_i64().map_or_else(|| it.as_f64().into(), Value::Integer),
+        Json::String(it) => it.clone().into(),
+        Json::Array(_) | Json::Object(_) => json.to_string().into(),
     }
 }
 

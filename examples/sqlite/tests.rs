@@ -39,10 +39,19 @@ fn no_statement_is_skipped_or_repeated_whatever_happens_to_the_files() {
 #[test]
 fn a_statement_that_would_stop_or_part_the_nodes_gets_an_answer() {
     let mut run = empty_database();
-    for sql in ["", "-- note", "END", "ATTACH ':memory:' AS a", "SELECT * FROM pragma_page_count"] {
+    let (script, pragma) = ("SELECT 1;".repeat(50_000), "SELECT * FROM pragma_page_count");
+    for sql in ["", "-- note", "END", "ATTACH ':memory:' AS a", pragma, &script] {
         assert!(run(sql).unwrap_err().starts_with("a replicated statement"), "{sql}");
     }
     assert_eq!(run("SELECT CASE WHEN 1 THEN CAST(x'ff' AS TEXT) END").unwrap(), [["\u{fffd}"]]);
+}
+
+#[test]
+fn a_parameter_keeps_its_type() {
+    let sql = "SELECT ? > 0, ? > 0, ? IS NULL".to_owned();
+    let parameters = vec![(-5).into(), (-0.5).into(), ().into()];
+    let rows = Sqlite::open(":memory:".into()).unwrap().apply((sql, parameters)).unwrap();
+    assert_eq!(rows.unwrap(), [["0", "0", "1"]]);
 }
 
 #[test]

@@ -50,7 +50,7 @@ trait Writer: Clone + Send + Sync + 'static {
 
 impl Writer for ReplicatedDatabase<Sqlite> {
     async fn replace(&self, id: u64, body: String) -> Result<(), Failure> {
-        self.propose((REPLACE.to_owned(), vec![id.to_string(), body])).await??;
+        self.propose((REPLACE.to_owned(), vec![id.into(), body.into()])).await??;
         Ok(())
     }
 }
