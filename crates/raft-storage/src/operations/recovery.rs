@@ -124,11 +124,12 @@ impl Planner<'_> {
         if splits.any(|it| it.new == new && catalog.has_outlived(new, it.new_history)) {
             return None;
         }
-        // The part has the keys of the groups that were split from the new one, of an orphan, or of
-        // a later history on nodes that are away.
+        // The part has the keys of the groups that were split from the new one, which may have
+        // ended, of an orphan, or of a later history on nodes that are away.
+        let has_ended = catalog.family(new).iter().any(|it| *it != new && catalog.has_ended(*it));
         let is_away = self.survey.is_partial() && self.survey.unseen_histories(new).count() > 0;
         let is_disputed = is_away || group.retired.values().any(|it| is_in_doubt(it.1));
-        if self.survey.has_keys_of(new) || is_disputed {
+        if self.survey.has_keys_of(new) || has_ended || is_disputed {
             return Some(Task::Conflict);
         }
         stop_all(&group).or_else(|| Some(Task::Steps(vec![(source.leader?, Step::BeginFrom(old))])))
@@ -206,7 +207,8 @@ impl Planner<'_> {
         let catalog = &self.survey.catalog;
         let missed = catalog.missed_splits(id, group.history(), best.last);
         let missed: Vec<_> = missed.map(|it| it.new).collect();
-        let is_cut = |new: &GroupId| self.survey.has_keys_of(*new) || catalog.has_ended(*new);
+        let has_ended = |new| catalog.family(new).into_iter().any(|it| catalog.has_ended(it));
+        let is_cut = |new: &GroupId| self.survey.has_keys_of(*new) || has_ended(*new);
         let cuts: Vec<_> = missed.iter().copied().filter(is_cut).collect();
         // A cut could take keys with it that no other group has: those of an earlier part, or those
         // of a lost group that had a share of its own.

@@ -215,9 +215,9 @@ impl Survey {
 
     /// Whether two histories of a group work, or two groups may serve the same of its keys.
     pub(super) fn is_in_conflict(&self, id: GroupId) -> bool {
-        let regained = |history| self.catalog.regained_parts(id, history);
+        let kept = |history| self.catalog.kept_parts(id, history);
         let is_doubled = |it: &Group| {
-            let has_part = || regained(it.history()).into_iter().any(|new| self.has_keys_of(new));
+            let has_part = || kept(it.history()).into_iter().any(|new| self.has_keys_of(new));
             it.is_forked() || !it.membership.is_empty() && has_part()
         };
         let has_keys = |it: GroupId| self.has_keys_of(it);
@@ -256,7 +256,7 @@ impl Survey {
             let group = self.groups.get(&old).filter(|it| !it.membership.is_empty());
             let unseen = self.unseen_histories(old).filter(|_| is_in_doubt).map(Some);
             let mut histories = group.map(Group::history).into_iter().chain(unseen);
-            histories.any(|it| self.catalog.regained_parts(old, it).contains(&new))
+            histories.any(|it| self.catalog.kept_parts(old, it).contains(&new))
                 || self
                     .split_twice(old, |it| it == new || self.has_keys_of(it) || may_be_away(it))
                     .contains(&new)

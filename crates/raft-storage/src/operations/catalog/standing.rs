@@ -90,6 +90,17 @@ impl Catalog {
         regained.iter().map(|it| it.new).filter(|new| !is_given(new)).collect()
     }
 
+    /// The [regained parts](Self::regained_parts) that a history has not split off at the same
+    /// place again.
+    pub(crate) fn kept_parts(&self, group: GroupId, history: Option<HistoryId>) -> Vec<GroupId> {
+        let (mut parts, splits) = (self.regained_parts(group, history), self.splits(group));
+        let tells = |new| !self.of(group).contains(&GroupFact::Repeatable(new));
+        let own = || splits.iter().filter(|it| it.history == history && tells(it.new));
+        let is_kept = |split: &SplitFact| !tells(split.new) || own().all(|it| it.at != split.at);
+        parts.retain(|new| splits.iter().any(|it| it.new == *new && is_kept(it)));
+        parts
+    }
+
     /// How often a group was created or split off. Nodes that are apart can use one id twice.
     fn beginnings(&self, group: GroupId) -> usize {
         let creations = self.of(group).iter().filter(|it| matches!(it, GroupFact::Created(_)));

@@ -168,3 +168,22 @@ fn a_first_history_that_a_deletion_has_not_seen_stops_and_keeps_its_entries() {
     catalog.learn([Fact::Group(OLD, ended)]);
     assert_eq!(catalog.standing_of(OLD, &first, FIRST), Standing::Revived);
 }
+
+#[test]
+fn a_history_that_splits_a_part_off_again_to_another_id_no_longer_has_it() {
+    let (history, new) = (Some(HistoryId::new(11)), GroupId::new(3));
+    let (new_history, at) = (HistoryId::new(30), Bytes::new());
+    let again = SplitFact { history, is_of_first: false, id: FIRST, new, new_history, at };
+    let mut catalog = Catalog::default();
+    catalog.learn(restore(OLD, [10, 11], true, &[]).into_iter().chain([split_of(10)]));
+    let kept = [
+        GroupFact::Begun(HistoryId::new(11)),
+        GroupFact::Split(again.into()),
+        GroupFact::Repeatable(new),
+    ]
+    .map(|fact| {
+        catalog.learn([Fact::Group(OLD, fact)]);
+        catalog.kept_parts(OLD, history).len()
+    });
+    assert_eq!(kept, [1, 0, 1]);
+}

@@ -158,15 +158,18 @@ fn a_survivor_drops_no_part_of_which_a_lost_group_had_some_keys() {
         };
         Fact::Group(groups[old], GroupFact::Split(Box::new(split)))
     }));
-    let is_conflict = |alive: &[usize]| {
+    let is_conflict = |catalog: &Catalog, alive: &[usize]| {
         let replicas = alive.iter().map(|it| (groups[*it], [(me, survivor.clone())].into()));
         let survey = Survey::new([(me, disk)].into(), replicas.collect(), catalog.clone());
         Planner::new(&survey, &Places::new()).recover()[&groups[0]] == Task::Conflict
     };
     assert_eq!(
-        [&[0][..], &[0, 1], &[0, 2], &[0, 1, 2]].map(is_conflict),
+        [&[0][..], &[0, 1], &[0, 2], &[0, 1, 2]].map(|it| is_conflict(&catalog, it)),
         [false, true, true, false]
     );
+    let ended = GroupFact::Ended { history: Some(NEW), upto: SINCE, keeps_copy: true };
+    catalog.learn([Fact::Group(groups[2], ended)]);
+    assert!(is_conflict(&catalog, &[0]), "it would bring the keys of a deleted group back");
 }
 
 #[test]
