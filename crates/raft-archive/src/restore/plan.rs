@@ -49,13 +49,15 @@ pub(super) fn way_to(
     let is_cut_off = |number: &usize| {
         let file = &files[*number];
         target == Target::Revision(file.piece.end.revision)
-            && file.link[1] != 0
-            && past.last().is_some_and(|it| files[*it].link[1] != 0 && number < it)
+            && !file.is_unchained()
+            && past.last().is_some_and(|it| !files[*it].is_unchained() && number < it)
             && !past.contains(number)
     };
     let by_log = by_log.filter(|it| !is_cut_off(it));
     let by_log = by_log.or_else(|| past.iter().copied().find(has_target));
-    let by_full = || (0..files.len()).find(|it| is_same(&files[*it]) && !is_cut_off(it));
+    // Of the full backups with one entry, the last is the best.
+    let fulls = (0..files.len()).rev().filter(|it| is_same(&files[*it]) && !is_cut_off(it));
+    let by_full = || fulls.min_by_key(|it| files[*it].index());
     let last = match (by_log.or_else(by_full), newest) {
         (Some(number), _) => number,
         (None, Some((number, file))) if file.index() == end => number,
@@ -169,7 +171,10 @@ mod tests {
         assert_eq!(way(&[file(None, 1), own, of_clone, last]), [3]);
         assert_eq!(way(&[file(None, 1), at_five(file(None, 3)), last]), [2]);
         assert_eq!(way(&[file(None, 1), own, of_clone, lost, last]), [0, 1]);
-        assert_eq!(way(&[file(None, 1), own, File::unsealed(last.piece)]), [0, 1]);
+        assert_eq!(way(&[File::unsealed(last.piece), last]), [1]);
+        let mut of_version_0_2 = last;
+        of_version_0_2.piece.end.check = 1;
+        assert_eq!(way(&[file(None, 1), own, of_version_0_2]), [0, 1]);
     }
 
     #[test]
