@@ -198,7 +198,8 @@ impl Planner<'_> {
     /// Chooses the replica that is most up-to-date (§5.4.1).
     fn survive(&self, id: GroupId, group: &Group) -> Option<Task> {
         let own = group.replicas.iter().filter(|(_, replica)| replica.history() == group.history());
-        let (node, best) = own.max_by_key(|(_, replica)| replica.last)?;
+        let (node, best) =
+            own.max_by_key(|(node, it)| (it.last, it.membership.members().contains_key(node)))?;
         if best.last == EntryId::ZERO {
             let remedy = "no node has data of it: restore it from a backup, or remove it";
             return Some(Task::Waits(remedy.to_owned()));

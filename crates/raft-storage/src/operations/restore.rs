@@ -53,8 +53,12 @@ impl Beginning {
             Some((*node, (member.address.clone(), promotion)))
         };
         let missed = catalog.missed_splits(id, history, step.last);
+        let mut members: BTreeMap<_, _> = old.members().iter().filter_map(member).collect();
+        // The best log may end with the removal of its own node.
+        let address = catalog.nodes().find(|it| it.0 == me).map(|it| it.1.clone());
+        members.entry(me).or_insert((address.unwrap_or_default(), Promotion::Automatic));
         Self {
-            members: old.members().iter().filter_map(member).collect(),
+            members,
             above: step.above,
             replaces: [(history, step.last)].into(),
             continues: true,

@@ -93,12 +93,17 @@ impl Catalog {
     /// The [regained parts](Self::regained_parts) that a history has not split off at the same
     /// place again.
     pub(crate) fn kept_parts(&self, group: GroupId, history: Option<HistoryId>) -> Vec<GroupId> {
-        let (mut parts, splits) = (self.regained_parts(group, history), self.splits(group));
+        let (regained, splits) = (self.regained_parts(group, history), self.splits(group));
         let tells = |new| !self.of(group).contains(&GroupFact::Repeatable(new));
-        let own = || splits.iter().filter(|it| it.history == history && tells(it.new));
+        let is_own = |split: &SplitFact| {
+            let mut continued = self.origins(group, history).filter(|it| it.continues);
+            split.history == history
+                || continued.any(|it| it.old == split.history) && !regained.contains(&split.new)
+        };
+        let own = || splits.iter().filter(|it| is_own(it) && tells(it.new));
         let is_kept = |split: &SplitFact| !tells(split.new) || own().all(|it| it.at != split.at);
-        parts.retain(|new| splits.iter().any(|it| it.new == *new && is_kept(it)));
-        parts
+        let kept = splits.iter().filter(|it| regained.contains(&it.new) && is_kept(it));
+        kept.map(|it| it.new).collect()
     }
 
     /// How often a group was created or split off. Nodes that are apart can use one id twice.

@@ -176,6 +176,11 @@ fn a_history_that_splits_a_part_off_again_to_another_id_no_longer_has_it() {
     let again = SplitFact { history, is_of_first: false, id: FIRST, new, new_history, at };
     let mut catalog = Catalog::default();
     catalog.learn(restore(OLD, [10, 11], true, &[]).into_iter().chain([split_of(10)]));
+    let [mut recovery, begun] = restore(OLD, [11, 12], false, &[]);
+    if let Fact::Group(_, GroupFact::Replaces(it)) = &mut recovery {
+        (it.continues, it.parts) = (true, Vec::new());
+    }
+    catalog.learn([recovery, begun]);
     let kept = [
         GroupFact::Begun(HistoryId::new(11)),
         GroupFact::Split(again.into()),
@@ -183,7 +188,7 @@ fn a_history_that_splits_a_part_off_again_to_another_id_no_longer_has_it() {
     ]
     .map(|fact| {
         catalog.learn([Fact::Group(OLD, fact)]);
-        catalog.kept_parts(OLD, history).len()
+        [11, 12].map(|it| catalog.kept_parts(OLD, Some(HistoryId::new(it))).len())
     });
-    assert_eq!(kept, [1, 0, 1]);
+    assert_eq!(kept, [[1; 2], [0; 2], [1; 2]]);
 }

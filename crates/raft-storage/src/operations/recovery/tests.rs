@@ -1,10 +1,10 @@
 //! Plans a recovery for every survey of three nodes, before and after n1 has begun a new history.
 
 use bytes::Bytes;
-use raft_core::{Incarnation, Member, Membership, Term};
+use raft_core::{Incarnation, Member, Membership, Peer, Term};
 
 use super::*;
-use crate::operations::{Catalog, Fact, Places, Replacement, SplitFact, Survey};
+use crate::operations::{Beginning, Catalog, Fact, Places, Replacement, SplitFact, Survey};
 
 const OLD: HistoryId = HistoryId::new(1);
 const NEW: HistoryId = HistoryId::new(2);
@@ -208,4 +208,15 @@ fn a_deletion_keeps_later_entries_of_a_replaced_history_that_it_sees_only_after_
     let planner = Planner::new(&survey, &places);
     assert_eq!(planner.delete(id, &[NEW]), Some(Task::Conflict));
     assert!(matches!(planner.delete(id, &survey.histories(id)), Some(Task::Steps(_))));
+}
+
+#[test]
+fn a_survivor_whose_log_ends_with_its_own_removal_begins_as_the_only_voter() {
+    let (disk, stopped) = answers(nodes()[0]).swap_remove(3).unwrap();
+    let (me, last) = (NodeId::new(4).unwrap(), stopped.last);
+    let step = Survive { last, above: last, cuts: Vec::new(), keeps_copy: true };
+    let old = (&stopped.membership, Some(OLD));
+    let beginning = Beginning::of_survivor((GroupId::ZERO, me), old, &step, &Catalog::default());
+    let first = beginning.membership(Peer { node: me, incarnation: disk }, last, 0).unwrap();
+    assert_eq!((first.voters(), first.members().len()), (&[me].into(), 4));
 }
