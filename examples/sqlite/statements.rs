@@ -1,8 +1,8 @@
 //! The statements that all nodes can run alike.
 use raft_runtime::FatalError;
 use rusqlite::ErrorCode::{ConstraintViolation, TooBig, TypeMismatch, Unknown};
-use rusqlite::types::{Value, ValueRef};
-use rusqlite::{Connection, Error, Row, params_from_iter};
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, Error, Row, ToSql, params_from_iter};
 use serde_json::Value as Json;
 
 /// SQL, and its parameters.
@@ -67,13 +67,14 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
     }
 }
 
-fn parameter(json: &Json) -> Value {
+fn parameter(json: &Json) -> Box<dyn ToSql + '_> {
     match json {
-        Json::Null => Value::Null,
-        Json::Bool(it) => (*it).into(),
-        Json::Number(it) => it.as_i64().map_or_else(|| it.as_f64().into(), Value::Integer),
-        Json::String(it) => it.clone().into(),
-        Json::Array(_) | Json::Object(_) => json.to_string().into(),
+        Json::Bool(it) => Box::new(it),
+        Json::Number(it) if it.is_u64() => Box::new(it.as_u64()),
+        Json::Number(it) if it.is_i64() => Box::new(it.as_i64()),
+        Json::Number(_) | Json::Null => Box::new(json.as_f64()),
+        Json::String(it) => Box::new(it),
+        Json::Array(_) | Json::Object(_) => Box::new(json.to_string()),
     }
 }
 

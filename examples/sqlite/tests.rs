@@ -48,10 +48,11 @@ fn a_statement_that_would_stop_or_part_the_nodes_gets_an_answer() {
 
 #[test]
 fn a_parameter_keeps_its_type() {
-    let sql = "SELECT ? > 0, ? > 0, ? IS NULL".to_owned();
-    let parameters = vec![(-5).into(), (-0.5).into(), ().into()];
-    let rows = Sqlite::open(":memory:".into()).unwrap().apply((sql, parameters)).unwrap();
-    assert_eq!(rows.unwrap(), [["0", "0", "1"]]);
+    let mut db = Sqlite::open(":memory:".into()).unwrap();
+    let mut kind = |value| db.apply(("SELECT typeof(?)".into(), vec![value])).unwrap();
+    let kinds = [(-5).into(), 0.5.into(), ().into()].map(|it| kind(it).unwrap().concat().concat());
+    assert_eq!(kinds, ["integer", "real", "null"]);
+    assert!(kind(u64::MAX.into()).is_err(), "it would be rounded");
 }
 
 #[test]
