@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use crate::error::WriteError;
 use crate::host::deletion::OwnData;
 use crate::lock::Mutex;
-use crate::typed::encoding::{Encoding, Format};
+use crate::typed::encoding::{Encoding, Format, warn_of_no_fingerprint};
 
 /// Replicated data in a database such as SQLite, and the commands that change it.
 ///
@@ -26,7 +26,7 @@ use crate::typed::encoding::{Encoding, Format};
 /// database that is older or newer than the log, or of another group, never skips a command or
 /// answers a read. `docs/library/databases.md` has the rules, and `examples/sqlite/` a program.
 ///
-/// An error of a method stops the replica, except for that of `view` in a read. An error that all
+/// An error of a method stops the replica, except in a read or a fingerprint. An error that all
 /// nodes get alike, such as a violated constraint, belongs into the answer.
 pub trait Database: Sized + Send + 'static {
     /// A command that changes the data. It is stored in [`Encoding::Named`].
@@ -182,10 +182,10 @@ impl<D: Database> StateMachine for DatabaseStateMachine<D> {
     }
 
     fn fingerprint(&self) -> Option<Fingerprint> {
-        let (view, user) = self.0.view().ok()?;
+        let (view, user) = self.0.view().inspect_err(warn_of_no_fingerprint).ok()?;
         Some(Box::new(move || {
             let _user = user;
-            D::fingerprint(view).ok().flatten()
+            D::fingerprint(view).inspect_err(warn_of_no_fingerprint).ok().flatten()
         }))
     }
 

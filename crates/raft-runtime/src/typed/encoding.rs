@@ -175,6 +175,10 @@ impl Format {
     }
 }
 
+pub(super) fn warn_of_no_fingerprint(error: &impl std::fmt::Display) {
+    tracing::warn!("the state has no fingerprint, so replicas that differ go unnoticed: {error}");
+}
+
 /// A value that was read with field names.
 struct Named<'a, T> {
     version: u32,

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{StartError, WriteError};
 use crate::shared::input::panic_message;
-use crate::typed::encoding::{Encoding, Format, fingerprint};
+use crate::typed::encoding::{Encoding, Format, fingerprint, warn_of_no_fingerprint};
 use crate::typed::state_lock::StateLock;
 
 /// The replicated data of an application, and the commands that change it.
@@ -232,7 +232,9 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
 
     fn fingerprint(&self) -> Option<Fingerprint> {
         let state = self.state.freeze()?;
-        Some(Box::new(move || fingerprint(&state, Encoding::Named).ok()))
+        Some(Box::new(move || {
+            fingerprint(&state, Encoding::Named).inspect_err(warn_of_no_fingerprint).ok()
+        }))
     }
 
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {

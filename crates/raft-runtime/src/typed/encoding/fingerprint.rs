@@ -1,6 +1,8 @@
 //! A hash of a value as serde sees it. It ignores the order within maps and lists, because equal
 //! hash maps and hash sets have different orders.
 
+use std::any::type_name;
+
 use serde::de::value::Error;
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
@@ -41,6 +43,8 @@ struct Parts<const IS_NAMED: bool> {
     hash: u64,
     /// The hash of the last key of a map.
     key: u64,
+    /// The name of a struct.
+    name: Name,
 }
 
 impl<const IS_NAMED: bool> Walker<IS_NAMED> {
@@ -58,7 +62,7 @@ impl<const IS_NAMED: bool> Walker<IS_NAMED> {
         if IS_NAMED && self.0 >= DEPTH_MAX {
             return Err(Error::custom(format!("it has over {DEPTH_MAX} levels: make it flatter")));
         }
-        Ok(Parts { walker: Self(self.0 + 1), hash, key: 0 })
+        Ok(Parts { walker: Self(self.0 + 1), hash, key: 0, name: "" })
     }
 
     fn wrapped<T: Serialize + ?Sized>(self, hash: u64, it: &T) -> Result<u64, Error> {
@@ -185,7 +189,7 @@ impl<const IS_NAMED: bool> Serializer for Walker<IS_NAMED> {
     }
 
     fn serialize_struct(self, name: Name, _: usize) -> Result<Parts<IS_NAMED>, Error> {
-        self.parts(Self::leaf(20, name.as_bytes()))
+        Ok(Parts { name, ..self.parts(Self::leaf(20, name.as_bytes()))? })
     }
 
     fn serialize_struct_variant(
@@ -239,6 +243,13 @@ macro_rules! fields {
                 name: Name,
                 value: &T,
             ) -> Result<(), Error> {
+                // Serde writes the tag of a struct as a field, which a reader takes for the next.
+                if !IS_NAMED
+                    && type_name::<T>() == "str"
+                    && value.serialize(Walker::<true>(0)) == self.name.serialize(Walker::<true>(0))
+                {
+                    return Err(Error::custom(format!("it has the tag `{name}`")));
+                }
                 self.add(Walker::<IS_NAMED>::leaf(0, name.as_bytes()), value)
             }
 

@@ -148,3 +148,17 @@ fn a_compact_variant_that_would_read_back_as_the_next_one_is_refused() {
     assert!(check(Command::Open).is_ok());
     assert_eq!(check(Command::Deposit(5)), Err(SHIFTED.to_owned()));
 }
+
+#[test]
+fn a_compact_struct_with_a_tag_is_refused_also_if_its_bytes_can_be_misread() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    struct Put {
+        key: u64,
+        data: Vec<u8>,
+    }
+    for len in 0..200 {
+        let refusal = COMPACT.write_checked::<Put>(Put { key: 9, data: vec![0; len] }).unwrap_err();
+        assert!(refusal.starts_with("it has the tag `type`"), "{refusal}");
+    }
+}
