@@ -18,7 +18,8 @@ type Result<T> = std::result::Result<T, FatalError>;
 const PUT_RECORD: &str = "REPLACE INTO raft_records VALUES (?, ?)";
 const DELETE_RECORD: &str = "DELETE FROM raft_records WHERE key = ? AND ? IS NULL";
 const TABLES: &str = "SELECT format('SELECT * FROM \"%w\" NOT INDEXED', name) FROM sqlite_schema \
-    WHERE type = 'table' AND name != 'raft_records' ORDER BY name";
+    WHERE type = 'table' AND name != 'raft_records' \
+    UNION SELECT 'SELECT sql FROM sqlite_schema ORDER BY name' ORDER BY 1";
 const POSITION: &str = "SELECT hex(max(value)) FROM raft_records WHERE key = 0";
 
 pub(crate) struct Sqlite(Connection, PathBuf);

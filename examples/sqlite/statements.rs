@@ -17,6 +17,9 @@ const REFUSED: &str = "analyze autoincrement changes current_date current_time c
     randomblob rollback strftime temp temporary time timediff total_changes unixepoch vacuum \
     virtual";
 
+/// SQLite numbers columns with equal names, and at random after the fourth.
+const RANDOM: &str = "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%:3\"%:4\"%'";
+
 fn check_words(sql: &str) -> Result<(), String> {
     let sql = sql.to_lowercase();
     let is_refused =
@@ -57,7 +60,9 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
             return Ok(Err("a replicated statement has to write or to return rows".to_owned()));
         }
         let parameters = params_from_iter(parameters.iter().map(parameter));
-        statement.query_map(parameters, texts)?.collect::<Result<_, _>>().map(Ok)
+        let rows = statement.query_map(parameters, texts)?.collect::<Result<_, _>>()?;
+        let is_random = sql.to_lowercase().contains("create") && db.prepare(RANDOM)?.exists([])?;
+        Ok(if is_random { Err("give the columns distinct names".to_owned()) } else { Ok(rows) })
     });
     match rows.as_ref().err().and_then(Error::sqlite_error_code) {
         None | Some(ConstraintViolation | TooBig | TypeMismatch | Unknown) => {

@@ -47,6 +47,13 @@ fn a_statement_that_would_stop_or_part_the_nodes_gets_an_answer() {
 }
 
 #[test]
+fn a_table_whose_columns_would_get_random_names_is_not_created() {
+    let mut run = empty_database();
+    run("CREATE TABLE t AS SELECT 1 AS a, 2 AS a, 3 AS a, 4 AS a, 5 AS a, 6 AS a").unwrap_err();
+    run("CREATE TABLE t AS SELECT 1 AS a, 2 AS a").unwrap();
+}
+
+#[test]
 fn a_parameter_keeps_its_type() {
     let mut db = Sqlite::open(":memory:".into()).unwrap();
     let mut kind = |value| db.apply(("SELECT typeof(?)".into(), vec![value])).unwrap();
