@@ -11,7 +11,7 @@ mod survey;
 
 pub use self::catalog::{Catalog, Fact, GroupFact, Replacement, SplitFact, Standing};
 pub use self::plan::{Place, Places, Plan, Planner, Task};
-pub use self::recovery::resume;
+pub use self::recovery::resume_all;
 pub use self::restore::{BeforeRestore, Beginning, last_member_leaves};
 pub use self::split::{Creation, Cut, SplitPlan};
 pub use self::step::{ALL, Discard, Seen, Step, Survive};

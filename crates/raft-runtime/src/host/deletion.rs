@@ -57,8 +57,8 @@ impl Deletion {
 }
 
 impl GroupHost {
-    /// Leaves a group and deletes its data on this node. On the last member it ends the group,
-    /// which [`delete_group`](Self::delete_group) does in one call.
+    /// Leaves a group and deletes its data on this node. On the last member it ends the group and
+    /// keeps a [copy](Self::discarded), which [`delete_group`](Self::delete_group) does in one call.
     ///
     /// The group must run here. If another node removes this one from the group, that has the same
     /// effect. It cannot be created here again; `Raft::add_member` brings this node back.
@@ -93,7 +93,9 @@ impl GroupHost {
         if !self.catalog().learn(end.clone()).is_empty() {
             self.unblocked(|host| host.registry().knowledge.save()).await?;
         }
-        self.force_remove(id).await?;
+        // No other node has the data of the last member.
+        let keeps_copy = own.is_some_and(|it| it.members().len() == 1);
+        self.stop_and_delete(id, Deletion { keeps_copy, ..Deletion::PLAIN }).await?;
         if let Some(end) = end {
             Introductions::new(self).exchange(&[end]).await;
         }

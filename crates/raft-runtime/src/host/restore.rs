@@ -1,8 +1,11 @@
 //! The stages of the two operations that end histories at a caller's word: restore and deletion.
 
+use bytes::Bytes;
 use raft_core::{GroupId, HistoryId, NodeId};
 use raft_storage::Applier;
-use raft_storage::operations::{BeforeRestore, Beginning, Planner, Task, resume};
+use raft_storage::operations::{
+    BeforeRestore, Beginning, Fact, GroupFact, Planner, Task, resume_all,
+};
 
 use crate::error::{OperationError, StartError};
 use crate::host::group_host::GroupHost;
@@ -32,7 +35,7 @@ impl Backup {
     ) -> Result<Option<Task>, OperationError> {
         let state = match self {
             Self::Written(history) => return Ok(planner.after_restore(id, *history)),
-            Self::Failed(_) => return Ok(planner.survey.groups.get(&id).and_then(resume)),
+            Self::Failed(_) => return Ok(planner.survey.groups.get(&id).and_then(resume_all)),
             Self::Unwritten(state) => state,
         };
         if !keeps_parts && planner.survey.has_lost_keys(id) {
@@ -95,7 +98,46 @@ impl Backup {
     }
 }
 
+const fn is_of_split(fact: &Fact) -> bool {
+    matches!(fact, Fact::Group(_, GroupFact::Split(_) | GroupFact::Repeatable(_)))
+}
+
 impl GroupHost {
+    /// The splits that this node knows of. Store them with the backups of your groups, for
+    /// [`import_splits`](Self::import_splits).
+    pub fn export_splits(&self) -> Bytes {
+        Fact::encode_all(self.catalog().facts().filter(is_of_split))
+    }
+
+    /// Tells a cluster that is rebuilt on empty disks of the splits of the lost one, so that
+    /// [`restore_group`](Self::restore_group) refuses backups that have the same keys.
+    ///
+    /// # Errors
+    ///
+    /// [`OperationError::Invalid`] for other bytes than those of
+    /// [`export_splits`](Self::export_splits), and if one of their groups was restored already.
+    pub async fn import_splits(&self, splits: impl Into<Bytes>) -> Result<(), OperationError> {
+        let facts = Fact::decode_all(splits.into()).ok().filter(|it| it.iter().all(is_of_split));
+        let foreign = || OperationError::Invalid("pass the bytes of `export_splits`".to_owned());
+        let facts = facts.ok_or_else(foreign)?;
+        for fact in &facts {
+            let Fact::Group(old, GroupFact::Split(split)) = fact else { continue };
+            let has_begun =
+                |id: &GroupId| self.info(*id).is_some() || self.catalog().has_group(*id);
+            let is_news = !self.catalog().knows(fact);
+            if let Some(id) = [*old, split.new].into_iter().find(has_begun).filter(|_| is_news) {
+                return Err(OperationError::Invalid(format!(
+                    "group {id} exists without this split: import splits before the first restore"
+                )));
+            }
+        }
+        self.learn(facts).await.map_err(|error| self.failure(&error))
+    }
+
+    fn failure(&self, error: &StartError) -> OperationError {
+        OperationError::Failed { node: self.id(), reason: error.to_string() }
+    }
+
     /// Plans the next step of a deletion, and records the end of the group first.
     pub(super) async fn plan_deletion(
         &self,
@@ -117,11 +159,7 @@ impl GroupHost {
                  members"
             )));
         }
-        let failed = |error: StartError| OperationError::Failed {
-            node: self.id(),
-            reason: error.to_string(),
-        };
-        self.learn(facts).await.map_err(failed)?;
+        self.learn(facts).await.map_err(|error| self.failure(&error))?;
         *seen = Some(planner.survey.histories(id));
         Ok(Some(Task::Waits("it ends".to_owned())))
     }

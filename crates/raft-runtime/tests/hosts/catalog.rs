@@ -289,6 +289,29 @@ async fn a_backup_from_before_a_split_is_refused_for_the_new_group() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_that_is_rebuilt_with_its_splits_takes_no_two_backups_with_one_key() {
+    let (lost, new) = (Cluster::new(1, 1).await, GroupId::new(9));
+    lost.write(1, 1, "head|tail").await;
+    in_time(lost[1].split(ID, new, "|")).await.unwrap();
+    let splits = lost[1].export_splits();
+    lost.end().await;
+    for is_early in [true, false] {
+        let cluster = Cluster::new(1, 0).await;
+        let restore = |id, word| in_time(cluster[1].restore_group(id, nodes(&[1]), backup(word)));
+        assert!(cluster[1].import_splits("another file").await.is_err());
+        if is_early {
+            cluster[1].import_splits(splits.clone()).await.unwrap();
+        }
+        restore(new, "tale").await.unwrap();
+        assert_eq!(cluster[1].import_splits(splits.clone()).await.is_ok(), is_early);
+        assert_eq!(restore(ID, "head|tail").await.is_err(), is_early);
+        restore(ID, "head").await.unwrap();
+        assert_eq!([cluster.read(1, 1).await, cluster.read(1, 9).await], ["head", "tale"]);
+        cluster.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_was_an_orphan_and_was_restored_stops_when_it_loses_its_keys_again() {
     let (mut cluster, new) = (Cluster::new(2, 0).await, GroupId::new(9));
     in_time(cluster[1].create_groups([ID], nodes(&[1]))).await.unwrap();
@@ -349,6 +372,7 @@ async fn a_group_that_was_recovered_after_its_last_member_left_stops_when_it_hea
         in_time(cluster[1].raft(ID).unwrap().remove_member(node(3))).await.unwrap();
         cluster[2].remove(ID).await.unwrap();
         cluster[1].remove(ID).await.unwrap();
+        assert_eq!([1, 2].map(|id| cluster[id].discarded().unwrap().len()), [1, 0]);
     })
     .await;
 }

@@ -257,11 +257,18 @@ pub(super) fn stop_all(group: &Group) -> Option<Task> {
 }
 
 /// Starts the replicas again that were stopped for an operation that was given up.
-pub fn resume(group: &Group) -> Option<Task> {
+pub(super) fn resume(group: &Group) -> Option<Task> {
     let is_due = |it: &Replica| {
         it.is_suspended && (it.history() == group.history() || it.last == EntryId::ZERO)
     };
     for_each(group.replicas.iter().filter(|(_, it)| is_due(it)), &Step::Start)
+}
+
+/// Like `resume`, after a restore that was refused: that has stopped each history of a fork. A
+/// node of version 0.2 cannot tell whether another operation has replaced its history.
+pub fn resume_all(group: &Group) -> Option<Task> {
+    let others = group.others().filter(|(_, it)| it.is_suspended && it.has_catalog);
+    resume(group).or_else(|| for_each(others, &Step::Start))
 }
 
 /// The highest term and the highest index that any replica has used.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raft_core::{GroupId, HistoryId, Incarnation, NodeId};
 use raft_storage::operations::{
     BeforeRestore, Cut, Fact, Group, GroupFact, Place, Places, Plan, Planner, Replica, SplitPlan,
-    Step, Survey, Task, resume,
+    Step, Survey, Task, resume_all,
 };
 
 use super::{KEYS, SITE, Shard, World};
@@ -175,7 +175,7 @@ impl World {
                 }
             },
             Goal::Restored(id, history) => (id, planner.after_restore(id, history)),
-            Goal::NotRestored(id) => (id, survey.groups.get(&id).and_then(resume)),
+            Goal::NotRestored(id) => (id, survey.groups.get(&id).and_then(resume_all)),
             Goal::Delete(id) => match planner.endings(id, |_| false) {
                 Err(task) => (id, Some(task)),
                 Ok(facts) => {

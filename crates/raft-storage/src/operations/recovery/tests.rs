@@ -220,3 +220,16 @@ fn a_survivor_whose_log_ends_with_its_own_removal_begins_as_the_only_voter() {
     let first = beginning.membership(Peer { node: me, incarnation: disk }, last, 0).unwrap();
     assert_eq!((first.voters(), first.members().len()), (&[me].into(), 4));
 }
+
+#[test]
+fn a_restore_that_is_refused_starts_both_histories_of_a_fork_again() {
+    let stopped = |(node, at): (NodeId, usize)| {
+        (node, Replica { has_catalog: true, ..answers(node).swap_remove(at).unwrap().1 })
+    };
+    let mut replicas = BTreeMap::from([(nodes()[0], 12), (nodes()[1], 3)].map(stopped));
+    for node in &nodes()[..2] {
+        let steps = vec![(*node, Step::Start)];
+        assert_eq!(resume_all(&Group::new(replicas.clone())), Some(Task::Steps(steps)));
+        replicas.get_mut(node).unwrap().is_suspended = false;
+    }
+}
