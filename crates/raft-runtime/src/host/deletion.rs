@@ -71,11 +71,14 @@ impl GroupHost {
     pub async fn remove(&self, id: GroupId) -> Result<(), StartError> {
         let me = self.id();
         let ask = move |host: &Self| host.with_storage(move |storage| has_left(storage, id, me))?;
+        let mut is_removed = false;
         if !self.unblocked(ask).await? {
             let group = self.raft(id).ok_or(StartError::StillMember { group: id, error: None })?;
             self.await_end_of_split(&group).await?;
             match group.remove_member(me).await {
-                Ok(_) | Err(ChangeError::Refused(ChangeRefusal::UnknownMember { .. })) => {}
+                Ok(_) | Err(ChangeError::Refused(ChangeRefusal::UnknownMember { .. })) => {
+                    is_removed = true
+                }
                 // The other members have left at the same time.
                 Err(ChangeError::Refused(ChangeRefusal::NoVoters))
                     if group.membership().await.members().len() == 1 => {}
@@ -93,8 +96,8 @@ impl GroupHost {
         if !self.catalog().learn(end.clone()).is_empty() {
             self.unblocked(|host| host.registry().knowledge.save()).await?;
         }
-        // No other node has the data of the last member.
-        let keeps_copy = own.is_some_and(|it| it.members().len() == 1);
+        // No other node has the data of the last member, also if one was added a moment ago.
+        let keeps_copy = !is_removed && own.is_some();
         self.stop_and_delete(id, Deletion { keeps_copy, ..Deletion::PLAIN }).await?;
         if let Some(end) = end {
             Introductions::new(self).exchange(&[end]).await;

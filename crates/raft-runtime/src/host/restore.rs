@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raft_core::{GroupId, HistoryId, NodeId};
 use raft_storage::Applier;
 use raft_storage::operations::{
-    BeforeRestore, Beginning, Fact, GroupFact, Planner, Task, resume_all,
+    BeforeRestore, Beginning, Catalog, Fact, Planner, Task, resume_all,
 };
 
 use crate::error::{OperationError, StartError};
@@ -98,38 +98,37 @@ impl Backup {
     }
 }
 
-const fn is_of_split(fact: &Fact) -> bool {
-    matches!(fact, Fact::Group(_, GroupFact::Split(_) | GroupFact::Repeatable(_)))
-}
-
 impl GroupHost {
-    /// The splits that this node knows of. Store them with the backups of your groups, for
-    /// [`import_splits`](Self::import_splits).
-    pub fn export_splits(&self) -> Bytes {
-        Fact::encode_all(self.catalog().facts().filter(is_of_split))
+    /// What this node knows of the splits, restores and ends of groups. Store it with their
+    /// backups, for [`import_catalog`](Self::import_catalog).
+    pub fn export_catalog(&self) -> Bytes {
+        Fact::encode_all(self.catalog().facts().filter(Fact::is_urgent))
     }
 
-    /// Tells a cluster that is rebuilt on empty disks of the splits of the lost one, so that
-    /// [`restore_group`](Self::restore_group) refuses backups that have the same keys.
+    /// Tells a cluster that is rebuilt on empty disks the past of the lost one, so that
+    /// [`restore_group`](Self::restore_group) checks the keys of backups as that would.
     ///
     /// # Errors
     ///
     /// [`OperationError::Invalid`] for other bytes than those of
-    /// [`export_splits`](Self::export_splits), and if one of their groups was restored already.
-    pub async fn import_splits(&self, splits: impl Into<Bytes>) -> Result<(), OperationError> {
-        let facts = Fact::decode_all(splits.into()).ok().filter(|it| it.iter().all(is_of_split));
-        let foreign = || OperationError::Invalid("pass the bytes of `export_splits`".to_owned());
-        let facts = facts.ok_or_else(foreign)?;
-        for fact in &facts {
-            let Fact::Group(old, GroupFact::Split(split)) = fact else { continue };
-            let has_begun =
-                |id: &GroupId| self.info(*id).is_some() || self.catalog().has_group(*id);
-            let is_news = !self.catalog().knows(fact);
-            if let Some(id) = [*old, split.new].into_iter().find(has_begun).filter(|_| is_news) {
-                return Err(OperationError::Invalid(format!(
-                    "group {id} exists without this split: import splits before the first restore"
-                )));
-            }
+    /// [`export_catalog`](Self::export_catalog), and if one of its groups exists already.
+    pub async fn import_catalog(&self, catalog: impl Into<Bytes>) -> Result<(), OperationError> {
+        let facts = Fact::decode_all(catalog.into()).ok();
+        let foreign = || OperationError::Invalid("pass the bytes of `export_catalog`".to_owned());
+        let facts = facts.filter(|it| it.iter().all(Fact::is_urgent)).ok_or_else(foreign)?;
+        let mut imported = Catalog::default();
+        imported.learn(facts.clone());
+        let own = self.catalog().clone();
+        let other = own
+            .facts()
+            .filter(|it| !imported.knows(it))
+            .filter_map(|it| if let Fact::Group(id, _) = it { Some(id) } else { None });
+        let mut begun = self.list().into_iter().map(|it| it.id).chain(other);
+        let has_news = !facts.iter().all(|it| own.knows(it));
+        if let Some(id) = begun.find(|id| has_news && imported.has_group(*id)) {
+            return Err(OperationError::Invalid(format!(
+                "group {id} exists already: import the catalog before any group is restored"
+            )));
         }
         self.learn(facts).await.map_err(|error| self.failure(&error))
     }

@@ -289,23 +289,27 @@ async fn a_backup_from_before_a_split_is_refused_for_the_new_group() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_is_rebuilt_with_its_splits_takes_no_two_backups_with_one_key() {
-    let (lost, new) = (Cluster::new(1, 1).await, GroupId::new(9));
+async fn a_cluster_that_is_rebuilt_with_its_catalog_takes_no_two_backups_with_one_key() {
+    let (lost, [earlier, new]) = (Cluster::new(1, 1).await, [8, 9].map(GroupId::new));
     lost.write(1, 1, "head|tail").await;
+    in_time(lost[1].split(ID, earlier, "|")).await.unwrap();
+    in_time(lost[1].delete_group(earlier)).await.unwrap();
+    in_time(lost[1].restore_group(ID, nodes(&[1]), backup("head|tail"))).await.unwrap();
     in_time(lost[1].split(ID, new, "|")).await.unwrap();
-    let splits = lost[1].export_splits();
+    let catalog = lost[1].export_catalog();
     lost.end().await;
     for is_early in [true, false] {
         let cluster = Cluster::new(1, 0).await;
         let restore = |id, word| in_time(cluster[1].restore_group(id, nodes(&[1]), backup(word)));
-        assert!(cluster[1].import_splits("another file").await.is_err());
+        assert!(cluster[1].import_catalog("another file").await.is_err());
         if is_early {
-            cluster[1].import_splits(splits.clone()).await.unwrap();
+            cluster[1].import_catalog(catalog.clone()).await.unwrap();
         }
         restore(new, "tale").await.unwrap();
-        assert_eq!(cluster[1].import_splits(splits.clone()).await.is_ok(), is_early);
+        assert_eq!(cluster[1].import_catalog(catalog.clone()).await.is_ok(), is_early);
         assert_eq!(restore(ID, "head|tail").await.is_err(), is_early);
         restore(ID, "head").await.unwrap();
+        assert_eq!(restore(earlier, "tale").await.is_err(), is_early);
         assert_eq!([cluster.read(1, 1).await, cluster.read(1, 9).await], ["head", "tale"]);
         cluster.end().await;
     }

@@ -160,6 +160,8 @@ impl Creation {
             Self::Taken
         } else if facts.contains(&GroupFact::Created(founders)) {
             Self::Repeated
+        } else if !catalog.splits(id).is_empty() {
+            Self::Taken
         } else {
             Self::Free
         }

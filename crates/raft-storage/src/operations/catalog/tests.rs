@@ -3,7 +3,7 @@
 use raft_core::{Member, Term};
 
 use super::*;
-use crate::operations::{ALL, Beginning, Cut, Survey, Survive};
+use crate::operations::{ALL, Beginning, Creation, Cut, Survey, Survive};
 
 const OLD: GroupId = GroupId::new(1);
 const NEW: GroupId = GroupId::new(2);
@@ -191,4 +191,11 @@ fn a_history_that_splits_a_part_off_again_to_another_id_no_longer_has_it() {
         [11, 12].map(|it| catalog.kept_parts(OLD, Some(HistoryId::new(it))).len())
     });
     assert_eq!(kept, [[1; 2], [0; 2], [1; 2]]);
+}
+
+#[test]
+fn the_id_of_a_group_that_has_split_is_not_free() {
+    let mut catalog = Catalog::default();
+    catalog.learn([split_of(10)]);
+    assert_eq!(Creation::of(&catalog, OLD, 0), Creation::Taken);
 }
