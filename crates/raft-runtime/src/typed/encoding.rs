@@ -42,6 +42,9 @@ const CHANGED: &str = "it reads back as another value, as Some(None), Some(()) a
 const SHIFTED: &str = "it reads back as another variant, as those after one with #[serde(skip)] \
     do: move that one to the end of its enum";
 
+const MISREAD: &str = "it changes each time it is read back, as a field with serialize_with or \
+    deserialize_with alone can: give it both, or use Encoding::Named";
+
 /// Precedes the reason in the place of an answer that cannot be encoded.
 const NO_ANSWER: &[u8] = b"\xffthe answer cannot be encoded: ";
 
@@ -92,12 +95,30 @@ impl Format {
         if is_named && !Named::<T>::take(&mut &bytes[..])?.is_same {
             return Err(CHANGED.to_owned());
         }
-        if !is_named
-            && fingerprint(&self.read::<T>(&bytes).map_err(explain)?, self.encoding)? != written
-        {
-            return Err(SHIFTED.to_owned());
+        if !is_named {
+            self.check_compact(self.read::<T>(&bytes).map_err(explain)?, &bytes, written)?;
         }
         Ok(bytes.into())
+    }
+
+    /// Checks a value that was read from these bytes. A program may normalize what it reads, as
+    /// those of earlier versions do. Unlike a misreading, that changes nothing the second time.
+    fn check_compact<T: Serialize + DeserializeOwned>(
+        self,
+        read: T,
+        bytes: &[u8],
+        variants: u64,
+    ) -> Result<(), String> {
+        let again = self.write(&read)?;
+        if again == bytes {
+            return Ok(());
+        } else if fingerprint(&read, self.encoding)? != variants {
+            return Err(SHIFTED.to_owned());
+        }
+        let first = fingerprint(&read, Encoding::Named);
+        drop(read);
+        let second = self.read::<T>(&again).map(|it| fingerprint(&it, Encoding::Named));
+        (second == Ok(first)).then_some(()).ok_or_else(|| MISREAD.to_owned())
     }
 
     pub(super) fn write_command<C: Serialize + DeserializeOwned>(

@@ -162,3 +162,27 @@ fn a_compact_struct_with_a_tag_is_refused_also_if_its_bytes_can_be_misread() {
         assert!(refusal.starts_with("it has the tag `type`"), "{refusal}");
     }
 }
+
+#[test]
+fn a_compact_value_may_be_normalized_when_it_is_read_but_not_misread() {
+    use serde::{Deserializer, Serializer};
+    fn some<'a, D: Deserializer<'a>>(from: D) -> Result<Option<Box<Option<u8>>>, D::Error> {
+        Deserialize::deserialize(from).map(Some)
+    }
+    fn signed<S: Serializer>(amount: &impl AsRef<u32>, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_i64((*amount.as_ref()).into())
+    }
+    fn trimmed<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
+        String::deserialize(from).map(|it| it.trim().to_owned())
+    }
+    #[derive(Serialize, Deserialize)]
+    enum Command {
+        Patch(#[serde(deserialize_with = "some")] Option<Box<Option<u8>>>),
+        Deposit(#[serde(serialize_with = "signed")] Box<u32>),
+        Name(#[serde(deserialize_with = "trimmed")] String),
+    }
+    let check = |command: Command| COMPACT.write_checked::<Command>(command).map(drop);
+    assert_eq!(check(Command::Patch(None)), Err(MISREAD.to_owned()));
+    assert_eq!(check(Command::Deposit(100.into())), Err(MISREAD.to_owned()));
+    assert_eq!(check(Command::Name(" Ada ".to_owned())), Ok(()));
+}
