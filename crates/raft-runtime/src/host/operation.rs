@@ -24,8 +24,8 @@ use crate::random::random_u64;
 /// A node that may get replicas. A pair of id and address converts into one.
 #[derive(Clone, Debug)]
 pub struct Node {
-    id: u64,
-    place: Place,
+    pub(super) id: u64,
+    pub(super) place: Place,
 }
 
 impl Node {

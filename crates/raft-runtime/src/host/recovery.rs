@@ -4,7 +4,7 @@
 use raft_core::{
     EntryId, GroupId, History, HistoryId, Membership, Restored, SnapshotError, SnapshotMeta,
 };
-use raft_storage::operations::{Beginning, Fact, Survive};
+use raft_storage::operations::{Beginning, Fact, GroupFact, SplitFact, Survive};
 use raft_storage::{Applier, FIRST, Storage, begin_history, newest_membership};
 
 use crate::error::StartError;
@@ -24,6 +24,11 @@ pub(super) enum Origin {
     Backup,
     /// The group itself, which had this history.
     Group(Option<HistoryId>),
+}
+
+/// Drops the part of a split, and returns whether the state has agreed.
+fn cut(state: &mut Applier, split: &SplitFact) -> Result<bool, StartError> {
+    state.cut(split.id, split.new, &split.at).map_err(|it| StartError::Snapshot(it.to_string()))
 }
 
 impl GroupHost {
@@ -46,9 +51,7 @@ impl GroupHost {
             let pending = state.pending_split().map(|it| it.1);
             let may_cut = beginning.compare_log(state.last_split(), pending, &known);
             for it in cuts.iter().filter(|_| may_cut) {
-                let cut = state.cut(it.id, it.new, &it.at);
-                let is_cut = cut.map_err(|error| StartError::Snapshot(error.to_string()))?;
-                if !is_cut {
+                if host.may_cut_elsewhere(id, it, &state)? || !cut(&mut state, it)? {
                     beginning.keep_part(it.new);
                 }
             }
@@ -56,6 +59,24 @@ impl GroupHost {
         };
         let begun = self.begin_history(id, beginning, Origin::Group(before), state).await;
         begun.flatten().map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Whether a `State` chooses the place of a split by its data, as a median does, so that an
+    /// older one would keep other keys. Such a state gives up more keys at each repetition.
+    fn may_cut_elsewhere(
+        &self,
+        id: GroupId,
+        split: &SplitFact,
+        state: &Applier,
+    ) -> Result<bool, StartError> {
+        let is_repeatable = self.catalog().of(id).contains(&GroupFact::Repeatable(split.new));
+        // Only a state in memory can be replayed twice.
+        if !is_repeatable || self.configured(id).types.is_none() || state.digest().is_none() {
+            return Ok(false);
+        }
+        let mut probe = self.replay(id)?;
+        let once = cut(&mut probe, split).map(|_| probe.digest())?;
+        cut(&mut probe, split).map(|_| probe.digest() != once)
     }
 
     /// Begins a group with the part that a split has set aside, because no member has written it.

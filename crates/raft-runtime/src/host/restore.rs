@@ -8,8 +8,11 @@ use raft_storage::operations::{
 };
 
 use crate::error::{OperationError, StartError};
+use crate::host::create::checked_nodes;
 use crate::host::group_host::GroupHost;
+use crate::host::operation::Node;
 use crate::host::recovery::Origin;
+use crate::host::survey::Introductions;
 
 pub(super) enum Backup {
     Unwritten(Option<Box<Applier>>),
@@ -98,6 +101,12 @@ impl Backup {
     }
 }
 
+async fn tell_all(nodes: &mut Introductions, news: &[Fact]) -> Result<(), OperationError> {
+    let silent = nodes.exchange(news).await.into_iter().find(|(_, has_answered)| !has_answered);
+    let reason = "it does not answer: start it, and repeat the call".to_owned();
+    silent.map_or(Ok(()), |(node, _)| Err(OperationError::Failed { node, reason }))
+}
+
 impl GroupHost {
     /// What this node knows of the splits, restores and ends of groups. Store it with their
     /// backups, for [`import_catalog`](Self::import_catalog).
@@ -105,17 +114,28 @@ impl GroupHost {
         Fact::encode_all(self.catalog().facts().filter(Fact::is_urgent))
     }
 
-    /// Tells a cluster that is rebuilt on empty disks the past of the lost one, so that
+    /// Tells all nodes of a cluster that is rebuilt on empty disks the past of the lost one, so that
     /// [`restore_group`](Self::restore_group) checks the keys of backups as that would.
     ///
     /// # Errors
     ///
     /// [`OperationError::Invalid`] for other bytes than those of
     /// [`export_catalog`](Self::export_catalog), and if one of its groups exists already.
-    pub async fn import_catalog(&self, catalog: impl Into<Bytes>) -> Result<(), OperationError> {
+    /// [`OperationError::Failed`] if a node does not answer; repeat the call then.
+    pub async fn import_catalog(
+        &self,
+        catalog: impl Into<Bytes>,
+        nodes: impl IntoIterator<Item = impl Into<Node>>,
+    ) -> Result<(), OperationError> {
         let facts = Fact::decode_all(catalog.into()).ok();
         let foreign = || OperationError::Invalid("pass the bytes of `export_catalog`".to_owned());
         let facts = facts.filter(|it| it.iter().all(Fact::is_urgent)).ok_or_else(foreign)?;
+        let nodes = nodes.into_iter().map(Into::into).map(|it: Node| (it.id, it.place.address));
+        let (nodes, mut peers) = (checked_nodes(nodes)?, Introductions::new(self));
+        for (node, address) in &nodes {
+            peers.add(*node, address, false);
+        }
+        tell_all(&mut peers, &[]).await?;
         let mut imported = Catalog::default();
         imported.learn(facts.clone());
         let own = self.catalog().clone();
@@ -130,7 +150,10 @@ impl GroupHost {
                 "group {id} exists already: import the catalog before any group is restored"
             )));
         }
-        self.learn(facts).await.map_err(|error| self.failure(&error))
+        // Groups without a common member would never hear of each other.
+        let facts = [facts, peers.addresses(nodes.into_keys())].concat();
+        self.learn(facts.clone()).await.map_err(|error| self.failure(&error))?;
+        tell_all(&mut peers, &facts).await
     }
 
     fn failure(&self, error: &StartError) -> OperationError {

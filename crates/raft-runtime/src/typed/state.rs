@@ -94,8 +94,8 @@ pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// # Errors
     ///
     /// A reason for the caller, if the state cannot be split there. It must be unchanged then.
-    /// A restore takes a refusal to mean that the state lacks the part, so decide by the range of
-    /// keys alone.
+    /// A restore takes a refusal to mean that the state lacks the part, and a recovery repeats the
+    /// split on an older state. So decide by `at` and the range of keys alone, not by the values.
     fn split_group(&mut self, _new: GroupId, _at: &[u8]) -> Result<Self, String> {
         Err(CANNOT_SPLIT.to_owned())
     }

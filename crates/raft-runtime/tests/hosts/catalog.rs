@@ -299,18 +299,22 @@ async fn a_cluster_that_is_rebuilt_with_its_catalog_takes_no_two_backups_with_on
     let catalog = lost[1].export_catalog();
     lost.end().await;
     for is_early in [true, false] {
-        let cluster = Cluster::new(1, 0).await;
-        let restore = |id, word| in_time(cluster[1].restore_group(id, nodes(&[1]), backup(word)));
-        assert!(cluster[1].import_catalog("another file").await.is_err());
+        let cluster = Cluster::new(2, 0).await;
+        let restore = |id, word| {
+            let node = 1 + u64::from(id == ID);
+            in_time(cluster[node].restore_group(id, nodes(&[node]), backup(word)))
+        };
+        let import = |bytes| cluster[1].import_catalog(bytes, nodes(&[1, 2]));
+        assert!(import("another file".into()).await.is_err());
         if is_early {
-            cluster[1].import_catalog(catalog.clone()).await.unwrap();
+            import(catalog.clone()).await.unwrap();
         }
         restore(new, "tale").await.unwrap();
-        assert_eq!(cluster[1].import_catalog(catalog.clone()).await.is_ok(), is_early);
+        assert_eq!(import(catalog.clone()).await.is_ok(), is_early);
         assert_eq!(restore(ID, "head|tail").await.is_err(), is_early);
         restore(ID, "head").await.unwrap();
         assert_eq!(restore(earlier, "tale").await.is_err(), is_early);
-        assert_eq!([cluster.read(1, 1).await, cluster.read(1, 9).await], ["head", "tale"]);
+        assert_eq!([cluster.read(2, 1).await, cluster.read(1, 9).await], ["head", "tale"]);
         cluster.end().await;
     }
 }
@@ -596,11 +600,20 @@ async fn a_group_is_not_restored_while_an_earlier_one_with_its_keys_is_away() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_survivor_whose_state_refuses_a_missed_split_stops_the_new_group() {
+    recover_after_missed_split(["a", "ab"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_whose_state_splits_by_its_values_stops_the_new_group() {
+    recover_after_missed_split(["abb", "abbb"]).await;
+}
+
+async fn recover_after_missed_split([seen, missed]: [&str; 2]) {
     let (mut cluster, new) = (Cluster::new(4, 1).await, GroupId::new(9));
-    cluster.write(1, 1, "a").await;
+    cluster.write(1, 1, seen).await;
     cluster.read(3, 1).await;
     cluster.stop(3).await;
-    cluster.write(1, 1, "ab").await;
+    cluster.write(1, 1, missed).await;
     in_time(cluster[1].split(ID, new, "b")).await.unwrap();
     in_time(cluster[4].restore_group(new, nodes(&[1, 4]), backup("b")).without([node(3)]))
         .await

@@ -152,7 +152,7 @@ impl Creation {
         let facts = catalog.of(id);
         let is_other = |it: &GroupFact| {
             matches!(it, GroupFact::Created(it) if *it != founders)
-                || matches!(it, GroupFact::Begun(_))
+                || matches!(it, GroupFact::Begun(_) | GroupFact::Split(_))
         };
         if catalog.has_ended(id) {
             Self::Ended
@@ -160,8 +160,6 @@ impl Creation {
             Self::Taken
         } else if facts.contains(&GroupFact::Created(founders)) {
             Self::Repeated
-        } else if !catalog.splits(id).is_empty() {
-            Self::Taken
         } else {
             Self::Free
         }

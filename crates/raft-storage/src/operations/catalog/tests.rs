@@ -196,6 +196,6 @@ fn a_history_that_splits_a_part_off_again_to_another_id_no_longer_has_it() {
 #[test]
 fn the_id_of_a_group_that_has_split_is_not_free() {
     let mut catalog = Catalog::default();
-    catalog.learn([split_of(10)]);
+    catalog.learn([Fact::Group(OLD, GroupFact::Created(0)), split_of(10)]);
     assert_eq!(Creation::of(&catalog, OLD, 0), Creation::Taken);
 }
