@@ -100,6 +100,7 @@ impl Database for Sqlite {
         while let Some(piece) = pieces.read_item()? {
             copy.write_all(&piece)?;
         }
+        self.0.flush_prepared_statement_cache();
         Ok(self.0.restore(MAIN_DB, copy.path(), None::<fn(_)>)?)
     }
     fn delete(self) -> Result<()> {

@@ -37,7 +37,8 @@ pub(super) const COMPACT_REMEDY: &str = "Encoding::Compact cannot store skip_ser
 
 const CHANGED: &str = "it reads back as another value, as Some(None), Some(()) and \
     Some(Value::Null) do, or an untagged variant that an earlier one can read: \
-    use an enum with a variant for each case";
+    use an enum with a variant for each case; skip_deserializing and deserialize_with may not \
+    change a value either";
 
 const SHIFTED: &str = "it reads back as another variant, as those after one with #[serde(skip)] \
     do: move that one to the end of its enum";
