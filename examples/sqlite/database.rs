@@ -4,10 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 
 use raft_runtime::database::Database;
-use raft_runtime::port::Checksum;
-use raft_runtime::{
-    Bytes, FatalError, SnapshotCursor, SnapshotError, SnapshotItems, SnapshotSource,
-};
+use raft_runtime::port::{Bytes, Checksum, FatalError};
+use raft_runtime::{SnapshotCursor, SnapshotError, SnapshotItems, SnapshotSource};
 use rusqlite::{Connection, MAIN_DB};
 use tempfile::NamedTempFile;
 
@@ -95,9 +93,8 @@ impl Database for Sqlite {
         }))))
     }
     fn import(&mut self, from: &mut dyn SnapshotSource) -> Result<()> {
-        let (mut copy, mut pieces) =
-            (NamedTempFile::with_prefix(&self.1)?, SnapshotCursor::new(from));
-        while let Some(piece) = pieces.read_item()? {
+        let (mut copy, mut all) = (NamedTempFile::with_prefix(&self.1)?, SnapshotCursor::new(from));
+        while let Some(piece) = all.read_item()? {
             copy.write_all(&piece)?;
         }
         self.0.flush_prepared_statement_cache();

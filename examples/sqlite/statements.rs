@@ -22,9 +22,8 @@ const RANDOM: &str = "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%:3\"%:4\"%'";
 
 fn check_words(sql: &str) -> Result<(), String> {
     let sql = sql.to_lowercase();
-    let is_refused =
-        |it: &&str| REFUSED.split(' ').any(|no| no == *it) || it.starts_with("pragma_");
-    let word = sql.split(|it: char| !it.is_alphanumeric() && it != '_').find(is_refused);
+    let is_bad = |it: &&str| REFUSED.split(' ').any(|no| no == *it) || it.starts_with("pragma_");
+    let word = sql.split(|it: char| !it.is_alphanumeric() && it != '_').find(is_bad);
     word.map_or(Ok(()), |word| Err(format!("a replicated statement cannot have the word {word}")))
 }
 
@@ -51,7 +50,7 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
     }
     let first = sql.split_whitespace().next().unwrap_or_default().to_lowercase();
     let is_schema = ["create", "drop", "reindex"].contains(&&*first);
-    if parameters.is_empty() {
+    if parameters.is_empty() || is_schema {
         db.flush_prepared_statement_cache(); // Whether a cached one writes may be outdated.
     }
     let rows = db.prepare_cached(sql).and_then(|mut statement| {
