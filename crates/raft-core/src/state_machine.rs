@@ -186,9 +186,16 @@ pub trait Splittable {
     /// A reason for the caller.
     fn check_split(&self, new: GroupId, at: &[u8]) -> Result<(), String>;
 
+    /// Whether a split there would leave something on both sides. A restore asks a backup this, to
+    /// learn whether it has keys of another group.
+    fn has_both_parts(&self, new: GroupId, at: &[u8]) -> bool {
+        self.check_split(new, at).is_ok()
+    }
+
     /// Sets the part aside that `at` describes, as the command of entry `id`. From now on, commands
     /// and queries must not touch it: they should answer that it is in the group `new`. An inner
     /// error refuses the split with a reason for the caller, and must leave the state unchanged.
+    /// A recovery may repeat the split on an older state, so the values must not choose its place.
     ///
     /// # Errors
     ///

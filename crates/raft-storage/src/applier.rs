@@ -262,6 +262,12 @@ impl Applier {
         self.machine.splittable().ok_or(NOT_SPLITTABLE)?.check_split(new, at)
     }
 
+    /// See [`Splittable::has_both_parts`].
+    #[doc(hidden)]
+    pub fn has_both_parts(&mut self, new: GroupId, at: &[u8]) -> bool {
+        self.machine.splittable().is_some_and(|it| it.has_both_parts(new, at))
+    }
+
     /// Drops the part of a split that the log has missed, in a state that is about to begin a
     /// history. Returns `false` if the state refuses, and so may still have the part.
     #[doc(hidden)]

@@ -219,10 +219,14 @@ impl GroupHost {
     async fn try_split_again(&self, group: &Raft, split: &Split) {
         let (new, at) = (split.new, split.at.clone());
         // A replica that waits for its first snapshot has the initial state, with any keys.
-        let agrees = move |it: &mut Applier| {
-            it.applied() != EntryId::ZERO && it.check_split(new, &at).is_ok()
-        };
+        let agrees =
+            move |it: &mut Applier| it.applied() != EntryId::ZERO && it.has_both_parts(new, &at);
         if group.with_applier(agrees).await == Ok(true) {
+            tracing::warn!(
+                group = %group.group(),
+                "its state would split at the same place again, so a restore cannot check the keys \
+                 of a backup: let it refuse a place that is not inside of its range"
+            );
             let fact = Fact::Group(group.group(), GroupFact::Repeatable(new));
             self.catalog().learn([fact.clone()]);
             self.spread(vec![fact]);

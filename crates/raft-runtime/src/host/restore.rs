@@ -68,9 +68,8 @@ impl Backup {
                 let judged = state.judged_by(own());
                 state = judged.map_err(|error| StartError::Snapshot(error.to_string()))?;
             }
-            let parts = beginning.compare_parts(&splits, |it| {
-                !keeps_parts && state.check_split(it.new, &it.at).is_ok()
-            });
+            let parts = beginning
+                .compare_parts(&splits, |it| !keeps_parts && state.has_both_parts(it.new, &it.at));
             parts.map(|()| state).map_err(|new| StartError::HasPart { group: id, new })
         };
         *self = match host.begin_history(id, beginning, Origin::Backup, checked).await {
@@ -108,8 +107,8 @@ async fn tell_all(nodes: &mut Introductions, news: &[Fact]) -> Result<(), Operat
 }
 
 impl GroupHost {
-    /// What this node knows of the splits, restores and ends of groups. Store it with their
-    /// backups, for [`import_catalog`](Self::import_catalog).
+    /// What this node knows of the splits, restores and ends of groups. Take it after
+    /// their backups, and store it with them for [`import_catalog`](Self::import_catalog).
     pub fn export_catalog(&self) -> Bytes {
         Fact::encode_all(self.catalog().facts().filter(Fact::is_urgent))
     }

@@ -218,6 +218,10 @@ impl<D: Database> Splittable for DatabaseStateMachine<D> {
         checked.map_err(|it| it.reason().to_owned())?.ok_or(CANNOT_SPLIT)?
     }
 
+    fn has_both_parts(&self, new: GroupId, at: &[u8]) -> bool {
+        self.0.split(|it| Ok(it.has_both_parts(new, at))) == Ok(Some(true))
+    }
+
     fn begin_split(
         &mut self,
         id: EntryId,

@@ -251,6 +251,14 @@ impl<S: State> Splittable for TypedStateMachine<S> {
             .unwrap_or_else(|panic| Err(format!("it panicked: {}", panic_message(&*panic))))
     }
 
+    fn has_both_parts(&self, new: GroupId, at: &[u8]) -> bool {
+        let (mut state, hash) = (self.whole().clone(), |it: &S| fingerprint(it, Encoding::Named));
+        let whole = hash(&state);
+        let split = || state.split_group(new, at).map(|part| [hash(&part), hash(&state)]);
+        let parts = catch_unwind(AssertUnwindSafe(split)).ok().and_then(Result::ok);
+        parts.is_some_and(|parts| whole.is_err() || !parts.contains(&whole))
+    }
+
     fn begin_split(
         &mut self,
         id: EntryId,

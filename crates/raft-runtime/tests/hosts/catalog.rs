@@ -626,6 +626,26 @@ async fn recover_after_missed_split([seen, missed]: [&str; 2]) {
     cluster.end().await;
 }
 
+/// A range of keys that agrees to a split at its own bounds.
+#[derive(Clone, Serialize, Deserialize)]
+struct Lenient([u8; 2]);
+
+impl State for Lenient {
+    type Command = ();
+    type Answer = ();
+    fn apply(&mut self, (): ()) {}
+    fn split_group(&mut self, _: GroupId, at: &[u8]) -> Result<Self, String> {
+        Ok(Self([at[0], std::mem::replace(&mut self.0[1], at[0])]))
+    }
+}
+
+#[test]
+fn a_split_with_an_empty_half_does_not_show_that_a_backup_has_the_part() {
+    use raft_core::Splittable as _;
+    let has_both = |range| TypedStateMachine::new(Lenient(range)).has_both_parts(ID, &[5]);
+    assert_eq!([[0, 5], [5, 9], [0, 9]].map(has_both), [false, false, true]);
+}
+
 /// A backup that is only the bytes of a snapshot.
 struct File(TypedStateMachine<Word>);
 
