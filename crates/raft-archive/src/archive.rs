@@ -258,7 +258,12 @@ impl History {
         self.write_line(&format!("{}/{SEAL_FOLDER}/{SHARED}", self.name), origin)
     }
 
-    pub(crate) fn is_shared(&self) -> Result<bool, Error> {
+    /// Whether a copy of the cluster has written here too, and one of the two has noticed it.
+    ///
+    /// # Errors
+    ///
+    /// [`Error`] if the store cannot be listed.
+    pub fn is_shared(&self) -> Result<bool, Error> {
         Ok(self.names(SEAL_FOLDER, u64::MAX)?.iter().any(|(name, _)| name == SHARED))
     }
 

@@ -28,24 +28,27 @@ pub(crate) fn follows(log: &File, earlier: &File) -> bool {
         || log.piece.after == Some(earlier.index()) && agree(log.link[0], earlier.link[1])
 }
 
-/// The numbers of the files with the revision of a full backup that lead to it without a gap,
-/// oldest first. The seal of a missing file still joins its neighbors.
-pub(crate) fn past_of(full: &File, files: &[File]) -> Vec<usize> {
-    let (mut past, mut from) = (Vec::<usize>::new(), full.index());
+/// The numbers of the files from a revision on that belong to the past of the newest file, or of
+/// the last one before a gap, newest first. The seal of a missing file still joins its neighbors.
+pub(crate) fn past_from(revision: i64, files: &[File]) -> Vec<usize> {
+    let (mut past, mut from, mut has_full) = (Vec::<usize>::new(), u64::MAX, false);
     for (number, file) in files.iter().enumerate().rev() {
         let leads_to = |later: &File| {
             later.index() == file.index() && agree(later.link[1], file.link[1])
                 || !later.is_full() && follows(later, file)
         };
-        if (from..=full.index()).contains(&file.index())
-            && file.piece.end.revision == full.piece.end.revision
-            && past.iter().rev().map(|it| &files[*it]).chain([full]).any(leads_to)
-        {
-            from = from.min(file.piece.after.unwrap_or(from));
-            past.push(number);
+        let is_gap = file.index() < from;
+        if !is_gap && !past.iter().rev().any(|it| leads_to(&files[*it])) {
+            continue;
+        } else if is_gap && has_full || file.piece.end.revision < revision {
+            break;
+        } else if is_gap {
+            past.clear();
         }
+        has_full |= file.is_full() && file.piece.end.revision == revision;
+        from = from.min(file.piece.after.unwrap_or_else(|| file.index()));
+        past.push(number);
     }
-    past.reverse();
     past
 }
 

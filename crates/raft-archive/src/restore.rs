@@ -436,7 +436,9 @@ impl<'a> Run<'a> {
         let (path, mut at) = (self.history.path(&log.piece), previous.piece.end);
         let Some(mut records) = self.read_records(number, state)? else { return Ok(None) };
         let link = self.files[number].link;
-        if !follows(&self.files[number], &previous) {
+        // The content may show that the file is not of the past which its seal has suggested.
+        let is_other = link != log.link && matches!(self.target, Target::Revision(_));
+        if is_other || !follows(&self.files[number], &previous) {
             return Ok(None);
         }
         self.is_chained &= !log.is_unchained();

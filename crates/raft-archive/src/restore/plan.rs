@@ -1,7 +1,7 @@
 //! Which files a restore reads.
 
 use super::Target;
-use crate::chain::{Chains, past_of};
+use crate::chain::{Chains, past_from};
 use crate::seal::{COPIES_MAX, File};
 use crate::{Error, Position};
 
@@ -44,21 +44,17 @@ pub(super) fn way_to(
     let is_same = |file: &File| {
         file.is_full() && !file.is_missing && target == Target::Revision(file.piece.end.revision)
     };
-    // Files before a gap may be of a second writer, so a later full backup of the revision wins.
-    let past = files.iter().rfind(|it| is_same(it)).map_or_else(Vec::new, |it| past_of(it, files));
-    let is_cut_off = |number: &usize| {
-        let file = &files[*number];
-        target == Target::Revision(file.piece.end.revision)
-            && !file.is_unchained()
-            && past.last().is_some_and(|it| !files[*it].is_unchained() && number < it)
-            && !past.contains(number)
-    };
-    let by_log = by_log.filter(|it| !is_cut_off(it));
-    let by_log = by_log.or_else(|| past.iter().copied().find(has_target));
     // Of the full backups with one entry, the last is the best.
-    let fulls = (0..files.len()).rev().filter(|it| is_same(&files[*it]) && !is_cut_off(it));
-    let by_full = || fulls.min_by_key(|it| files[*it].index());
-    let last = match (by_log.or_else(by_full), newest) {
+    let first_full = |numbers: &mut dyn Iterator<Item = usize>| {
+        numbers.filter(|it| is_same(&files[*it])).min_by_key(|it| files[*it].index())
+    };
+    // Other files than those of the newest past may be of a second writer.
+    let past = if let Target::Revision(it) = target { past_from(it, files) } else { Vec::new() };
+    let own = by_log.filter(|it| files[*it].is_unchained() || past.contains(it));
+    let own = own.or_else(|| past.iter().copied().rfind(has_target));
+    let own = own.or_else(|| first_full(&mut past.iter().copied()));
+    let last = own.or(by_log).or_else(|| first_full(&mut (0..files.len()).rev()));
+    let last = match (last, newest) {
         (Some(number), _) => number,
         (None, Some((number, file))) if file.index() == end => number,
         (None, Some((_, file))) => {
@@ -159,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_comes_from_files_that_lead_to_its_last_full_backup() {
+    fn a_revision_comes_from_the_past_of_the_newest_file() {
         let at_five = |mut file: File| {
             file.piece.end.revision = 5;
             file
@@ -172,9 +168,13 @@ mod tests {
         assert_eq!(way(&[file(None, 1), at_five(file(None, 3)), last]), [2]);
         assert_eq!(way(&[file(None, 1), own, of_clone, lost, last]), [0, 1]);
         assert_eq!(way(&[File::unsealed(last.piece), last]), [1]);
-        let mut of_version_0_2 = last;
-        of_version_0_2.piece.end.check = 1;
-        assert_eq!(way(&[file(None, 1), own, of_version_0_2]), [0, 1]);
+        let [mut of_version_0_2, mut further] = [own, of_clone];
+        (of_version_0_2.piece.end.check, further.piece.end.revision) = (1, 6);
+        assert_eq!(way(&[file(None, 1), of_version_0_2, last]), [0, 1]);
+        assert_eq!(way(&[file(None, 1), further, last]), [2]);
+        let mut newest = file(Some(2), 7);
+        newest.piece.end.revision = 6;
+        assert_eq!(way(&[file(None, 1), own, of_clone, last, newest]), [0, 1]);
     }
 
     #[test]

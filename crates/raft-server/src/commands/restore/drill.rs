@@ -86,7 +86,7 @@ impl DrillOptions {
             "time": format_time(at.millis),
             "damaged": has_damage,
         });
-        self.print(text, json, &self.point.notes(&replayed));
+        self.print(text, json, &self.point.notes(&history, &replayed));
         if has_damage {
             return Err("files are missing, damaged or for other keys; see the notes".into());
         }

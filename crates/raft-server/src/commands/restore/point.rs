@@ -87,7 +87,7 @@ impl Point {
         let (replayed, machine) =
             (replayed.map_err(|error| failed(error.to_string()))?, state.machine);
         let at = replayed.at;
-        let notes = self.notes(&replayed);
+        let notes = self.notes(&history, &replayed);
         // Members that restore different points get different clusters, and refuse each other.
         let mut hash = Sha256::new_with_prefix(history.name());
         hash.update([at.revision.to_le_bytes(), machine.store.digest().to_le_bytes()].concat());
@@ -107,9 +107,14 @@ impl Point {
     }
 
     /// What the operator has to know about a result.
-    pub(super) fn notes(&self, replayed: &Replayed) -> Vec<String> {
+    pub(super) fn notes(&self, history: &History, replayed: &Replayed) -> Vec<String> {
         let passed = replayed.unusable.iter().map(|cause| format!("passed over: {cause}"));
-        passed.chain(caveat(self.target, replayed).map(str::to_owned)).collect()
+        let shared = history.is_shared().unwrap_or(false).then_some(
+            "a copy of the cluster has written into this history, so a point after that copy was \
+             made may be the state of either; raftctl backup list shows where the other went on",
+        );
+        let caveats = caveat(self.target, replayed).into_iter().chain(shared);
+        passed.chain(caveats.map(str::to_owned)).collect()
     }
 
     /// The history to restore. It is not guessed among several: the newest may be that of an empty
