@@ -102,15 +102,28 @@ impl Backup {
 
 async fn tell_all(nodes: &mut Introductions, news: &[Fact]) -> Result<(), OperationError> {
     let silent = nodes.exchange(news).await.into_iter().find(|(_, has_answered)| !has_answered);
+    silent.map_or(Ok(()), |(node, _)| Err(no_answer(node)))
+}
+
+fn no_answer(node: NodeId) -> OperationError {
     let reason = "it does not answer: start it, and repeat the call".to_owned();
-    silent.map_or(Ok(()), |(node, _)| Err(OperationError::Failed { node, reason }))
+    OperationError::Failed { node, reason }
 }
 
 impl GroupHost {
-    /// What this node knows of the splits, restores and ends of groups. Take it after
+    /// What the nodes know of the splits, restores and ends of groups. Take it after
     /// their backups, and store it with them for [`import_catalog`](Self::import_catalog).
-    pub fn export_catalog(&self) -> Bytes {
-        Fact::encode_all(self.catalog().facts().filter(Fact::is_urgent))
+    ///
+    /// # Errors
+    ///
+    /// [`OperationError::Failed`] unless most nodes answer, because this one may have missed news.
+    pub async fn export_catalog(&self) -> Result<Bytes, OperationError> {
+        let answers = Introductions::new(self).exchange(&[]).await;
+        let silent: Vec<_> = answers.iter().filter(|it| !it.1).map(|it| *it.0).collect();
+        if 2 * silent.len() > answers.len() {
+            return Err(no_answer(silent[0]));
+        }
+        Ok(Fact::encode_all(self.catalog().facts().filter(Fact::is_urgent)))
     }
 
     /// Tells all nodes of a cluster that is rebuilt on empty disks the past of the lost one, so that

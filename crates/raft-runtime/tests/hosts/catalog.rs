@@ -296,7 +296,7 @@ async fn a_cluster_that_is_rebuilt_with_its_catalog_takes_no_two_backups_with_on
     in_time(lost[1].delete_group(earlier)).await.unwrap();
     in_time(lost[1].restore_group(ID, nodes(&[1]), backup("head|tail"))).await.unwrap();
     in_time(lost[1].split(ID, new, "|")).await.unwrap();
-    let catalog = lost[1].export_catalog();
+    let catalog = lost[1].export_catalog().await.unwrap();
     lost.end().await;
     for is_early in [true, false] {
         let cluster = Cluster::new(2, 0).await;

@@ -105,8 +105,12 @@ impl Beginning {
         splits: &[(SplitFact, bool)],
         mut has: impl FnMut(&SplitFact) -> bool,
     ) -> Result<(), GroupId> {
+        // A state may refuse a split until the earlier ones were made, as one by hashes does.
+        let mut uncut = Vec::new();
         for (split, is_there) in splits {
-            if has(split) {
+            let is_own = self.parts.iter().any(|it| it.0 == split.new);
+            if is_own && uncut.contains(&split.history) || has(split) {
+                uncut.push(split.history);
                 let part = self.parts.iter_mut().find(|it| it.0 == split.new);
                 part.filter(|_| !is_there).ok_or(split.new)?.1 = true;
             }
@@ -277,10 +281,14 @@ impl Planner<'_> {
         if !histories.is_empty() && histories.iter().all(Option::is_none) {
             histories.push(Some(FIRST_HISTORY));
         }
-        // An end at `ALL` disowns all other histories, so those beside a current one end below it.
+        // An end at `ALL` disowns all other histories, so those beside a current or a deleted one
+        // end below it.
         let is_current = |history| group.replicas.values().any(|it| it.history() == history);
+        let was_deleted = self.survey.catalog.ends(id).any(|it| it.1.index == ALL);
+        let is_left = |history| group.retired.values().any(|it| it.0.history() == history);
         let ended = |history| {
-            let is_beside = group.history().is_some() && !is_current(history);
+            let has_other = group.history().is_some() || was_deleted && is_left(history);
+            let is_beside = has_other && !is_current(history);
             let index = Index::new(ALL.get() - u64::from(is_beside));
             let upto = EntryId::new(Term::new(u64::MAX), index);
             Fact::Group(id, GroupFact::Ended { history, upto, keeps_copy: self.keeps_copies })

@@ -3,7 +3,9 @@
 use raft_core::{Member, Term};
 
 use super::*;
-use crate::operations::{ALL, Beginning, Creation, Cut, Survey, Survive};
+use crate::operations::{
+    ALL, BeforeRestore, Beginning, Creation, Cut, Places, Planner, Survey, Survive,
+};
 
 const OLD: GroupId = GroupId::new(1);
 const NEW: GroupId = GroupId::new(2);
@@ -198,4 +200,18 @@ fn the_id_of_a_group_that_has_split_is_not_free() {
     let mut catalog = Catalog::default();
     catalog.learn([Fact::Group(OLD, GroupFact::Created(0)), split_of(10)]);
     assert_eq!(Creation::of(&catalog, OLD, 0), Creation::Taken);
+}
+
+#[test]
+fn a_backup_with_the_part_of_one_split_has_those_of_the_later_ones() {
+    let Fact::Group(_, GroupFact::Split(first)) = split_of(10) else { panic!("it is a split") };
+    let later =
+        SplitFact { new: GroupId::new(3), id: EntryId::new(FIRST.term, ALL), ..*first.clone() };
+    let mut survey = Survey::default();
+    survey.catalog.learn([split_of(10), Fact::Group(OLD, GroupFact::Split(later.clone().into()))]);
+    let places = Places::new();
+    let planned = Planner::new(&survey, &places).before_restore(OLD, false);
+    let BeforeRestore::Begins(mut beginning, _) = planned else { panic!("{planned:?}") };
+    let splits = [(*first, false), (later.clone(), true)];
+    assert_eq!(beginning.compare_parts(&splits, |it| it.new == NEW), Err(later.new));
 }
