@@ -259,10 +259,6 @@ impl History {
     }
 
     /// Whether a copy of the cluster has written here too, and one of the two has noticed it.
-    ///
-    /// # Errors
-    ///
-    /// [`Error`] if the store cannot be listed.
     pub fn is_shared(&self) -> Result<bool, Error> {
         Ok(self.names(SEAL_FOLDER, u64::MAX)?.iter().any(|(name, _)| name == SHARED))
     }

@@ -210,7 +210,9 @@ impl<'a> Run<'a> {
         let mut fulls = listed.clone().filter(|file| file.is_full()).map(|full| full.piece.end);
         let oldest = fulls.clone().next().ok_or(Error::Empty)?;
         let end = listed.clone().next_back().map_or(oldest, |file| file.piece.end);
-        if matches!(target, Target::Revision(revision) if revision > end.revision) {
+        // An idle clone may have more entries than the original, and fewer revisions.
+        let is_later = |revision| listed.clone().all(|it| it.piece.end.revision < revision);
+        if matches!(target, Target::Revision(revision) if is_later(revision)) {
             let Some(file) =
                 self.files.iter().find(|it| it.is_missing && target.is_reached_by(it.piece.end))
             else {
@@ -292,12 +294,20 @@ impl<'a> Run<'a> {
         deciding.iter().try_for_each(|it| plan::must_be_unambiguous(&self.files, millis, at, it))
     }
 
+    /// Plans the way, and asks the store whether the history is shared only if that matters.
+    fn way(&self, end: u64, state: &mut dyn Replay) -> Result<Vec<usize>, Error> {
+        let way = |it| plan::way_to(self.target, &self.files, (end, it), &self.unusable);
+        let (alone, shared) = (way(false)?, way(true)?);
+        let is_shared = alone != shared && patiently(state, |_| self.history.is_shared())?;
+        Ok(if is_shared { shared } else { alone })
+    }
+
     /// Follows a way to the target, and another one whenever a file fails. Also returns the last
     /// file that has changed the state.
     fn replay_all(&mut self, end: u64, state: &mut dyn Replay) -> Result<(Position, File), Error> {
         let (mut at, mut last) = (Position::default(), None);
         'ways: loop {
-            let way = plan::way_to(self.target, &self.files, end, &self.unusable)?;
+            let way = self.way(end, state)?;
             let passed = way.iter().position(|it| Some(*it) == last).map_or(0, |at| at + 1);
             let bytes = |way: &[usize]| way.iter().map(|it| self.files[*it].piece.bytes).sum();
             let (mut done, all): (u64, u64) = (bytes(&way[..passed]), bytes(&way));

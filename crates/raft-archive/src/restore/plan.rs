@@ -1,7 +1,7 @@
 //! Which files a restore reads.
 
 use super::Target;
-use crate::chain::{Chains, past_from};
+use crate::chain::{Chains, agree, past_from};
 use crate::seal::{COPIES_MAX, File};
 use crate::{Error, Position};
 
@@ -25,10 +25,11 @@ impl Target {
 }
 
 /// The numbers of the files that lead to the target, in a history that ends with the entry `end`.
+/// If it `is_shared`, the files before a gap may be of the other cluster.
 pub(super) fn way_to(
     target: Target,
     files: &[File],
-    end: u64,
+    (end, is_shared): (u64, bool),
     unusable: &[String],
 ) -> Result<Vec<usize>, Error> {
     let is_late = |file: &File| target.is_reached_by(file.piece.end);
@@ -52,7 +53,16 @@ pub(super) fn way_to(
     let past = if let Target::Revision(it) = target { past_from(it, files) } else { Vec::new() };
     let own = by_log.filter(|it| files[*it].is_unchained() || past.contains(it));
     let own = own.or_else(|| past.iter().copied().rfind(has_target));
-    let own = own.or_else(|| first_full(&mut past.iter().copied()));
+    // Only a log gives leases and roles exactly, so a gap alone is no reason to pass it over.
+    let is_rival = |log: &File, full: &File| {
+        let mut others = chains.reached().filter(|it| has_target(&it.0));
+        log.index() >= full.index()
+            || log.piece.end.revision > full.piece.end.revision
+            || others.any(|(_, other)| !agree(other.link[1], log.link[1]))
+    };
+    let wins =
+        |full: &usize| is_shared || by_log.is_none_or(|it| is_rival(&files[it], &files[*full]));
+    let own = own.or_else(|| first_full(&mut past.iter().copied()).filter(wins));
     let last = own.or(by_log).or_else(|| first_full(&mut (0..files.len()).rev()));
     let last = match (last, newest) {
         (Some(number), _) => number,
@@ -151,7 +161,10 @@ mod tests {
     #[test]
     fn a_gap_includes_the_file_of_another_past() {
         let files = [file(None, 1), File { link: [7, 8], ..file(Some(1), 3) }];
-        assert!(matches!(way_to(Target::Newest, &files, 3, &[]), Err(Error::Gap { last: 3, .. })));
+        assert!(matches!(
+            way_to(Target::Newest, &files, (3, false), &[]),
+            Err(Error::Gap { last: 3, .. })
+        ));
     }
 
     #[test]
@@ -163,8 +176,11 @@ mod tests {
         let (own, last) = (at_five(file(Some(1), 2)), at_five(file(None, 4)));
         let of_clone = File { link: [1, 9], ..at_five(file(Some(1), 3)) };
         let lost = File { is_missing: true, ..at_five(file(Some(2), 4)) };
-        let way = |files: &[File]| way_to(Target::Revision(5), files, 4, &[]).unwrap();
+        let way = |files: &[File]| way_to(Target::Revision(5), files, (4, false), &[]).unwrap();
         assert_eq!(way(&[file(None, 1), own, of_clone, last]), [3]);
+        assert_eq!(way(&[file(None, 1), own, last]), [0, 1]);
+        let shared = way_to(Target::Revision(5), &[file(None, 1), own, last], (4, true), &[]);
+        assert_eq!(shared.unwrap(), [2]);
         assert_eq!(way(&[file(None, 1), at_five(file(None, 3)), last]), [2]);
         assert_eq!(way(&[file(None, 1), own, of_clone, lost, last]), [0, 1]);
         assert_eq!(way(&[File::unsealed(last.piece), last]), [1]);
