@@ -274,6 +274,7 @@ impl Operation {
             self.host.check_running()?;
             let began = Instant::now();
             let survey = nodes.survey(&self.lost).await;
+            self.host.catalog().learn(survey.twins());
             let (silent, took) = (self.silent(&survey, &places)?, began.elapsed());
             let plan = self.plan(&survey, &places, &silent).await?;
             let groups = if matches!(self.goal, Goal::Split(_) | Goal::Delete(..)) {

@@ -156,8 +156,10 @@ impl<'a> Planner<'a> {
             let is_last = group.membership.is_empty() && !self.survey.catalog.has_ended(**id);
             // Version 0.2 records no replacement, so its stale replicas look like other histories.
             let is_recorded = self.survey.catalog.later_histories(**id).next().is_some();
+            let since = group.membership.history().map(|it| it.since().index);
+            let is_twin = |it: &Replica| it.since() == since && Some(it.last.index) > since;
             group.retired.get(&node).is_some_and(|it| is_last || is_in_doubt(it.1))
-                || is_recorded && group.others().any(|it| *it.0 == node)
+                || group.others().any(|it| *it.0 == node && (is_recorded || is_twin(it.1)))
         };
         for (id, _) in self.survey.groups.iter().filter(is_needed) {
             plan.entry(*id).or_insert(Task::Conflict);

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft_core::{
-    EntryId, GroupId, History, HistoryId, Incarnation, Index, Membership, NodeId, Term,
+    Checksum, EntryId, GroupId, History, HistoryId, Incarnation, Index, Membership, NodeId, Term,
 };
 
 use super::split::is_split_from;
-use super::{Catalog, SplitFact, Standing};
+use super::{Catalog, Fact, GroupFact, SplitFact, Standing};
 use crate::FIRST;
 
 /// A replica, as its node describes it.
@@ -159,7 +159,25 @@ impl Survey {
             }
             (id, Group { retired, ..Group::new(replicas) })
         };
-        Self { disks, groups: groups.into_iter().map(group).collect(), catalog }
+        let mut survey = Self { disks, groups: groups.into_iter().map(group).collect(), catalog };
+        survey.catalog.learn(survey.twins());
+        survey
+    }
+
+    /// The facts that groups were created a second time, as a split of another first history
+    /// proves. A call with the same members on empty disks leaves no other trace.
+    pub fn twins(&self) -> Vec<Fact> {
+        let twins = |(id, group): (&GroupId, &Group)| {
+            let own = group.membership.history().filter(|it| it.since().index <= FIRST.index)?;
+            let splits = self.catalog.splits(*id).into_iter().filter(|it| it.is_of_first);
+            let other = splits.filter_map(|it| it.history).find(|it| *it != own.id())?;
+            let mark = |it: HistoryId| Checksum::of(&it.get().to_le_bytes()).get();
+            let has_begun =
+                group.replicas.values().any(|it| it.leads || it.last.index > FIRST.index);
+            let facts = [own.id(), other].map(|it| Fact::Group(*id, GroupFact::Created(mark(it))));
+            has_begun.then_some(facts)
+        };
+        self.groups.iter().filter_map(twins).flatten().collect()
     }
 
     /// Whether a node that answers has data of a group, or of one that was split from it.

@@ -146,8 +146,8 @@ fn a_survivor_drops_no_part_of_which_a_lost_group_had_some_keys() {
     let (me, groups) = (nodes()[0], [1, 2, 3].map(GroupId::new));
     let (disk, survivor) = answers(me).swap_remove(3).unwrap();
     let (survivor, mut catalog) = (Replica { has_catalog: true, ..survivor }, Catalog::default());
-    catalog.learn([(0, OLD), (1, NEW)].map(|(old, history)| {
-        let (history, id, at) = (Some(history), entry(3, 6), Bytes::new());
+    catalog.learn([0, 1].map(|old| {
+        let (history, id, at) = (Some(OLD), entry(3, 6), Bytes::new());
         let split = SplitFact {
             history,
             is_of_first: true,
@@ -232,4 +232,27 @@ fn a_restore_that_is_refused_starts_both_histories_of_a_fork_again() {
         assert_eq!(resume_all(&Group::new(replicas.clone())), Some(Task::Steps(steps)));
         replicas.get_mut(node).unwrap().is_suspended = false;
     }
+}
+
+#[test]
+fn a_group_that_was_created_again_is_a_conflict_for_the_first_one_and_for_its_parts() {
+    let ([old, new], [one, other, _]) = ([1, 2].map(GroupId::new), nodes());
+    let (disk, first) = answers(one).swap_remove(4).unwrap();
+    let alone = [(other, Member { address: Bytes::new(), incarnation: Some(disk) })];
+    let alone = Membership::bootstrap(alone.into()).brought_by(FIRST);
+    let [first, second] = [(OLD, false), (NEW, true)].map(|(history, leads)| Replica {
+        membership: alone.clone().restored_from(history, FIRST),
+        leads,
+        ..first.clone()
+    });
+    let (history, at) = (Some(OLD), Bytes::new());
+    let split = SplitFact { history, is_of_first: true, id: FIRST, new, new_history: NEW, at };
+    let (mut catalog, places) = (Catalog::default(), Places::new());
+    let disks = BTreeMap::from([(one, disk), (other, disk)]);
+    let both = [(old, [(one, first.clone()), (other, second.clone())].into())];
+    let survey = Survey::new(disks.clone(), both.into(), catalog.clone());
+    assert_eq!(Planner::new(&survey, &places).drain(one)[&old], Task::Conflict);
+    catalog.learn([Fact::Group(old, GroupFact::Split(Box::new(split)))]);
+    let with_part = [(old, [(other, second)].into()), (new, [(one, first)].into())];
+    assert!(Survey::new(disks, with_part.into(), catalog).is_in_conflict(old));
 }
