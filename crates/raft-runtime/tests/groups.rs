@@ -15,6 +15,7 @@ fn host(network: &Loopback, id: u64, directory: Option<&Path>) -> GroupHost {
     let config = RaftConfig::join(id)
         .with_heartbeat_interval(Duration::from_millis(20))
         .with_election_timeout(Duration::from_millis(100), Duration::from_millis(200));
+    #[expect(deprecated, reason = "the released call has to keep working")]
     let builder = Host::builder(config).transport(network.join());
     let builder = match directory {
         Some(directory) => {
@@ -166,6 +167,7 @@ async fn leaders_and_members_of_all_groups_move_with_one_call() {
         hosts[2].release_leaders().await;
     }
     let [third, fourth] = [3, 4].map(|id| NodeId::new(id).unwrap());
+    #[expect(deprecated, reason = "the released call has to keep working")]
     let failed = hosts[0].replace_node(third, fourth, "").await;
     assert!(failed.is_empty(), "{failed:?}");
     for nodes in &members {
@@ -207,7 +209,7 @@ async fn idle_groups_do_not_keep_the_log() {
     };
     let options = FileOptions::default().with_segment_bytes(SEGMENT_BYTES);
     let storage = FileStorage::open_with_options(directory.path(), options).unwrap();
-    let host = Host::builder(RaftConfig::join(1).with_snapshots(policy))
+    let host = GroupHost::builder(RaftConfig::join(1).with_snapshots(policy))
         .storage(storage)
         .transport(Loopback::network().join())
         .start_host()

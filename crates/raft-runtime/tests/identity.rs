@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raft_runtime::{
-    Bytes, Consistency, EntryId, FileStorage, Founding, GroupHost, GroupId, Halted, Host,
+    Bytes, Consistency, EntryId, FileStorage, Founding, GroupHost, GroupId, Halted,
     InMemoryStateMachine, Index, Limits, Loopback, NodeId, Raft, RaftConfig, State,
     StateMachine as _, Trouble, TypedStateMachine,
 };
@@ -39,7 +39,8 @@ impl Machines {
             .with_heartbeat_interval(Duration::from_millis(20))
             .with_election_timeout(Duration::from_millis(100), Duration::from_millis(200));
         let storage = FileStorage::open(self.directory(id)).unwrap();
-        Host::builder(config).transport(self.network.join()).storage(storage).start_host().unwrap()
+        let builder = GroupHost::builder(config).transport(self.network.join());
+        builder.storage(storage).start_host().unwrap()
     }
 
     /// Three hosts with a group whose key is `first` on all of them.

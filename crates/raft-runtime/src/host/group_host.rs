@@ -31,6 +31,7 @@ use crate::shared::admission::Admission;
 
 impl Host {
     /// Does what [`GroupHost::builder`] does.
+    #[deprecated(note = "use `GroupHost::builder`")]
     pub fn builder(config: RaftConfig) -> Builder {
         Builder::new(config)
     }

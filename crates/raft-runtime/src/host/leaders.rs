@@ -55,6 +55,7 @@ impl GroupHost {
     ///
     /// It returns when the replacements have begun, with the groups where that failed, and can be
     /// repeated. [`drain`](Self::drain) reaches all groups of the node, and waits for the end.
+    #[deprecated(note = "use `drain`")]
     pub async fn replace_node(
         &self,
         old: NodeId,

@@ -105,6 +105,7 @@ async fn the_address_of_a_node_changes_in_all_groups() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replacement_that_is_under_way_is_no_failure() {
     let cluster = Cluster::new(3, 1).await;
+    #[expect(deprecated, reason = "the released call has to keep working")]
     let replace = async || cluster[1].replace_node(node(3), node(4), "n4").await;
     until(async || replace().await.is_empty().then_some(())).await;
     assert_eq!(replace().await, []);
