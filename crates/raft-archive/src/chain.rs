@@ -40,7 +40,8 @@ pub(crate) fn past_from(revision: i64, files: &[File]) -> Vec<usize> {
         let is_gap = file.index() < from;
         if !is_gap && !past.iter().rev().any(|it| leads_to(&files[*it])) {
             continue;
-        } else if is_gap && has_full || file.piece.end.revision < revision {
+        }
+        if is_gap && has_full || file.piece.end.revision < revision {
             break;
         } else if is_gap {
             past.clear();

@@ -175,14 +175,14 @@ mod tests {
         };
         let (own, last) = (at_five(file(Some(1), 2)), at_five(file(None, 4)));
         let of_clone = File { link: [1, 9], ..at_five(file(Some(1), 3)) };
-        let lost = File { is_missing: true, ..at_five(file(Some(2), 4)) };
+        let missing = File { is_missing: true, ..at_five(file(Some(2), 4)) };
         let way = |files: &[File]| way_to(Target::Revision(5), files, (4, false), &[]).unwrap();
         assert_eq!(way(&[file(None, 1), own, of_clone, last]), [3]);
         assert_eq!(way(&[file(None, 1), own, last]), [0, 1]);
         let shared = way_to(Target::Revision(5), &[file(None, 1), own, last], (4, true), &[]);
         assert_eq!(shared.unwrap(), [2]);
         assert_eq!(way(&[file(None, 1), at_five(file(None, 3)), last]), [2]);
-        assert_eq!(way(&[file(None, 1), own, of_clone, lost, last]), [0, 1]);
+        assert_eq!(way(&[file(None, 1), own, of_clone, missing, last]), [0, 1]);
         assert_eq!(way(&[File::unsealed(last.piece), last]), [1]);
         let [mut of_version_0_2, mut further] = [own, of_clone];
         (of_version_0_2.piece.end.check, further.piece.end.revision) = (1, 6);

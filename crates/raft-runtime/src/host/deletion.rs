@@ -58,7 +58,7 @@ impl Deletion {
 
 impl GroupHost {
     /// Leaves a group and deletes its data on this node. On the last member it ends the group and
-    /// keeps a [copy](Self::discarded), which [`delete_group`](Self::delete_group) does in one call.
+    /// keeps a [copy](Self::discarded), as [`delete_group`](Self::delete_group) does in one call.
     ///
     /// The group must run here. If another node removes this one from the group, that has the same
     /// effect. It cannot be created here again; `Raft::add_member` brings this node back.
@@ -77,7 +77,7 @@ impl GroupHost {
             self.await_end_of_split(&group).await?;
             match group.remove_member(me).await {
                 Ok(_) | Err(ChangeError::Refused(ChangeRefusal::UnknownMember { .. })) => {
-                    is_removed = true
+                    is_removed = true;
                 }
                 // The other members have left at the same time.
                 Err(ChangeError::Refused(ChangeRefusal::NoVoters))

@@ -126,8 +126,8 @@ impl GroupHost {
         Ok(Fact::encode_all(self.catalog().facts().filter(Fact::is_urgent)))
     }
 
-    /// Tells all nodes of a cluster that is rebuilt on empty disks the past of the lost one, so that
-    /// [`restore_group`](Self::restore_group) checks the keys of backups as that would.
+    /// Tells the nodes of a cluster that is rebuilt on empty disks the past of the lost one, so
+    /// [`restore_group`](Self::restore_group) checks the keys of backups as before.
     ///
     /// # Errors
     ///

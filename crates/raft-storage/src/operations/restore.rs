@@ -56,7 +56,7 @@ impl Beginning {
         let mut members: BTreeMap<_, _> = old.members().iter().filter_map(member).collect();
         // The best log may end with the removal of its own node.
         let address = catalog.nodes().find(|it| it.0 == me).map(|it| it.1.clone());
-        members.entry(me).or_insert((address.unwrap_or_default(), Promotion::Automatic));
+        members.entry(me).or_insert_with(|| (address.unwrap_or_default(), Promotion::Automatic));
         Self {
             members,
             above: step.above,
