@@ -132,7 +132,7 @@ impl Task {
                 write_log(out, &history.path(&file.piece), records)
             }),
             Call::Full(file) => self.upload(*file, state),
-            Call::Seal(file) => match self.seal(*file) {
+            Call::Seal(file) => match self.seal(*file, false) {
                 Err(error) if error.kind() == Some(ErrorKind::NotFound) => Ok(Outcome::Absent),
                 result => result,
             },
@@ -147,16 +147,17 @@ impl Task {
         let (stored, result) = self.history.upload(&file.piece, content);
         (file.piece.bytes, file.seal) = (stored[1], file.seal.map(|it| Seal { stored, ..it }));
         match result {
-            Ok(()) => self.seal(file),
+            Ok(()) => self.seal(file, file.is_full()),
             Err(error) if file.piece.bytes == 0 => Err(error),
             Err(error) => Ok(Outcome::Unsealed(file, error)),
         }
     }
 
-    fn seal(&self, file: File) -> Result<Outcome, Error> {
-        // Members that stop together may give their logs one name, and each relies on that file.
+    /// Reads a file back, and deletes it if it differs and `is_own`. Members that stop together may
+    /// give their logs one name, and after a failed upload a full backup may be that of a clone.
+    fn seal(&self, file: File, is_own: bool) -> Result<Outcome, Error> {
         let stored = file.seal.unwrap_or_default().stored;
-        let read = self.history.read_back(&file.piece, stored, file.is_full());
+        let read = self.history.read_back(&file.piece, stored, is_own);
         match read.and_then(|()| self.history.write_seal(&file, &self.origin)) {
             Ok(()) => Ok(Outcome::Sealed(file)),
             Err(error) if !file.is_full() && error.kind() == Some(ErrorKind::InvalidData) => {

@@ -254,9 +254,10 @@ mod tests {
     fn keepers_pass_all_checks_under_all_faults() {
         // The last seeds have a clone with other commands of the same name and size, the full
         // backup of a deposed leader, prunings during a stop, a start without a quorum, one name
-        // for two keys, and full backups of two clusters with one entry.
+        // for two keys, and full backups of two clusters with one entry, and with one name.
         let usual = (0..300)
             .chain([7_006_867, 7_008_693, 7_006_502, 7_609_921, 77_100_518, 77_202_894, 99_411_052])
+            .chain([99_819_522])
             .collect();
         let seeds: Vec<u64> = std::env::var("RAFT_BACKUP_SEEDS").map_or(usual, |text| {
             let (first, end) = text.split_once("..").expect("a range such as 1000..2000");
