@@ -133,11 +133,13 @@ fn on_disk(network: &Loopback, config: RaftConfig, directory: &Path) -> Builder 
     builder(network, config).storage(storage)
 }
 
-/// Returns when a node reports a difference, and panics if it answers a read before that.
+/// Returns when a node reports a difference, or when a snapshot has given it the 70 of the others.
 async fn await_refusal(node: &Raft) {
     while !differs(node) {
-        let read = node.with_timeout(Duration::from_millis(50)).barrier(Linearizable).await;
-        assert!(read.is_err(), "the node serves");
+        let brief = node.with_timeout(Duration::from_millis(50));
+        if let Ok(state) = brief.read(Linearizable, "").await {
+            return assert!(state.windows(2).any(|it| it == [0, 70]), "it serves {state:?}");
+        }
     }
 }
 
