@@ -9,10 +9,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_runtime::Consistency::Linearizable;
+use raft_core::{AppendEntries, Body, EntryId, InstallSnapshot, Membership, SnapshotMeta};
+use raft_runtime::Consistency::{Linearizable, Stale};
 use raft_runtime::port::{
     Bytes, ChunkSink, ChunkStore, Envelope, Identity, Inbox, NetError, NetStats, PeerList,
-    RequestError, ResponseFuture, SendError, SnapshotId, Transport,
+    RequestError, RequestHandler, ResponseFuture, SendError, SnapshotId, Transport,
 };
 use raft_runtime::{
     Builder, ClusterId, FileStorage, GroupId, Index, Loopback, LoopbackTransport, MemoryStorage,
@@ -21,7 +22,7 @@ use raft_runtime::{
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// Counters, and a step that each command adds, which a test can make unequal.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -199,23 +200,44 @@ async fn another_backup_is_refused_by_a_leader_that_has_joined_later() {
     end(&nodes).await;
 }
 
-/// A transport whose connections stand, and which cannot open further ones for requests.
-struct Crowded(LoopbackTransport, mpsc::UnboundedSender<()>);
+struct Odd(LoopbackTransport, Oddity);
 
-impl Transport for Crowded {
+enum Oddity {
+    /// The connections stand, but no further one opens for a request.
+    Crowded(mpsc::UnboundedSender<()>),
+    /// While it has members, the third node gets only offers of a later snapshot with them.
+    Offering(watch::Receiver<Option<Membership>>),
+}
+
+impl Transport for Odd {
     fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError> {
         self.0.start(me, inbox)
     }
     fn set_roster(&self, peers: PeerList) {
         self.0.set_roster(peers);
     }
-    fn send(&self, envelope: Envelope) -> Result<(), SendError> {
+    fn send(&self, mut envelope: Envelope) -> Result<(), SendError> {
+        if let Oddity::Offering(offers) = &self.1
+            && let Body::AppendEntries(AppendEntries { round, .. })
+            | Body::InstallSnapshot(InstallSnapshot { round, .. }) = envelope.message.body
+            && let Some(membership) = offers.borrow().clone()
+            && envelope.message.to == config(3, 3).node_id()
+        {
+            let last_included = EntryId { index: Index::new(9), term: envelope.message.term };
+            let id = SnapshotId::new(1);
+            let snapshot = SnapshotMeta { id, last_included, membership, data_bytes: 1 };
+            envelope.message.body = Body::InstallSnapshot(InstallSnapshot { snapshot, round });
+        }
         self.0.send(envelope)
     }
     fn serve(&self, _: Arc<dyn ChunkStore>) {}
     fn fetch(&self, _: NodeId, _: GroupId, _: SnapshotId, _: Box<dyn ChunkSink>) {}
-    fn request(&self, _: NodeId, _: Bytes) -> ResponseFuture<Result<Bytes, RequestError>> {
-        _ = self.1.send(());
+    fn handle_requests(&self, handler: RequestHandler) {
+        self.0.handle_requests(handler);
+    }
+    fn request(&self, to: NodeId, request: Bytes) -> ResponseFuture<Result<Bytes, RequestError>> {
+        let Oddity::Crowded(requests) = &self.1 else { return self.0.request(to, request) };
+        _ = requests.send(());
         Box::pin(async { Err(RequestError::NotSent) })
     }
     fn has_requests(&self) -> bool {
@@ -244,13 +266,38 @@ async fn a_node_that_cannot_ask_its_leader_for_the_backup_takes_no_entries() {
     let nodes = [1, 2].map(|id| bootstrapped(id, [70, 30]).replicate(Counters::default()).unwrap());
     nodes[0].propose(Command::Add(1)).await.unwrap();
     let (sender, mut requests) = mpsc::unbounded_channel();
-    let third = bootstrapped(3, [30, 70]).transport(Crowded(network.join(), sender));
+    let third = bootstrapped(3, [30, 70]).transport(Odd(network.join(), Oddity::Crowded(sender)));
     let third = third.replicate(Counters::default()).unwrap();
     let serves = async { while third.read(Linearizable, |_| ()).await.is_err() {} };
     tokio::select! {
         () = async { for _ in 0..20 { requests.recv().await; } } => {}
         () = serves => panic!("it serves"),
     }
+    third.raft().shutdown().await;
+    end(&nodes).await;
+}
+
+#[tokio::test]
+async fn the_offer_of_a_snapshot_lets_no_entries_onto_another_backup() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let offers = watch::Sender::new(None);
+    let start = |id, counts: [u64; 2]| {
+        let mut storage = FileStorage::open(directory.path().join(format!("{id}"))).unwrap();
+        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
+        bootstrap(&mut storage, &config(id, 3), &backup).unwrap();
+        let transport = Odd(network.join(), Oddity::Offering(offers.subscribe()));
+        let builder = Raft::builder(config(id, 3)).storage(storage).transport(transport);
+        builder.replicate(Counters::default()).unwrap()
+    };
+    let nodes = [1, 2].map(|id| start(id, [70, 30]));
+    nodes[0].propose(Command::Add(1)).await.unwrap();
+    offers.send_replace(Some(nodes[0].raft().membership().await));
+    let third = start(3, [30, 70]);
+    third.raft().status().wait_for(|it| it.leader.is_some()).await.unwrap();
+    offers.send_replace(None);
+    await_refusal(third.raft()).await;
+    let counts = third.read(Stale, |it| it.0[&1]).await;
+    assert_ne!(counts.ok(), Some(71), "it has applied the command");
     third.raft().shutdown().await;
     end(&nodes).await;
 }

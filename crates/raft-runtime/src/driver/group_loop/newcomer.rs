@@ -102,12 +102,13 @@ impl GroupLoop {
         let leads = matches!(message.body, Body::AppendEntries(_) | Body::InstallSnapshot(_));
         match newcomer.peers.get_mut(&from) {
             Some(Peer::Differs(_)) => {}
-            // The leader sends a snapshot again that comes while it is asked about its entries.
+            // An answer counts either for entries or for a snapshot, which replaces the backup.
+            // The leader sends the other kind again.
             Some(Peer::Asked(with_state, held)) if leads => {
-                let fits = held.len() < HELD_MAX && (*with_state || !has_state);
+                let fits = held.len() < HELD_MAX && *with_state == has_state;
                 held.extend(fits.then_some(message));
             }
-            Some(Peer::Same(with_state)) if *with_state || !has_state => return Some(message),
+            Some(Peer::Same(with_state)) if *with_state == has_state => return Some(message),
             Some(Peer::Same(_)) | None if leads => {
                 let own = Arc::clone(&self.running);
                 newcomer.peers.insert(from, Peer::Asked(has_state, vec![message]));
