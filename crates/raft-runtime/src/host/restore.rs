@@ -1,7 +1,7 @@
 //! The stages of the two operations that end histories at a caller's word: restore and deletion.
 
 use bytes::Bytes;
-use raft_core::{GroupId, HistoryId, NodeId};
+use raft_core::{Checksum, GroupId, HistoryId, NodeId};
 use raft_storage::Applier;
 use raft_storage::operations::{
     BeforeRestore, Beginning, Catalog, Fact, Planner, Task, resume_all,
@@ -105,6 +105,11 @@ async fn tell_all(nodes: &mut Introductions, news: &[Fact]) -> Result<(), Operat
     silent.map_or(Ok(()), |(node, _)| Err(no_answer(node)))
 }
 
+/// Ends an export, so that a file which was cut off or filled with zeros is no shorter catalog.
+fn seal(facts: &[u8]) -> [u8; 4] {
+    Checksum::of(b"catalog").extend(facts).get().to_le_bytes()
+}
+
 fn no_answer(node: NodeId) -> OperationError {
     let reason = "it does not answer: start it, and repeat the call".to_owned();
     OperationError::Failed { node, reason }
@@ -116,14 +121,20 @@ impl GroupHost {
     ///
     /// # Errors
     ///
-    /// [`OperationError::Failed`] unless most nodes answer, because this one may have missed news.
+    /// [`OperationError::Failed`] unless most nodes answer, because this one may have missed news,
+    /// and on a node without a group, which may know no other node.
     pub async fn export_catalog(&self) -> Result<Bytes, OperationError> {
+        if self.list().iter().all(|it| it.membership.is_empty()) {
+            let reason = "it has no group: export the catalog on a member".to_owned();
+            return Err(OperationError::Failed { node: self.id(), reason });
+        }
         let answers = Introductions::new(self).exchange(&[]).await;
         let silent: Vec<_> = answers.iter().filter(|it| !it.1).map(|it| *it.0).collect();
         if 2 * silent.len() > answers.len() {
             return Err(no_answer(silent[0]));
         }
-        Ok(Fact::encode_all(self.catalog().facts().filter(Fact::is_urgent)))
+        let facts = Fact::encode_all(self.catalog().facts().filter(Fact::is_urgent));
+        Ok([&facts[..], &seal(&facts)].concat().into())
     }
 
     /// Tells the nodes of a cluster that is rebuilt on empty disks the past of the lost one, so
@@ -139,8 +150,10 @@ impl GroupHost {
         catalog: impl Into<Bytes>,
         nodes: impl IntoIterator<Item = impl Into<Node>>,
     ) -> Result<(), OperationError> {
-        let facts = Fact::decode_all(catalog.into()).ok();
-        let foreign = || OperationError::Invalid("pass the bytes of `export_catalog`".to_owned());
+        let mut facts = catalog.into();
+        let end = facts.split_off(facts.len().saturating_sub(size_of::<u32>()));
+        let facts = (*end == seal(&facts)).then(|| Fact::decode_all(facts).ok()).flatten();
+        let foreign = || OperationError::Invalid("pass all bytes of `export_catalog`".to_owned());
         let facts = facts.filter(|it| it.iter().all(Fact::is_urgent)).ok_or_else(foreign)?;
         let nodes = nodes.into_iter().map(Into::into).map(|it: Node| (it.id, it.place.address));
         let (nodes, mut peers) = (checked_nodes(nodes)?, Introductions::new(self));

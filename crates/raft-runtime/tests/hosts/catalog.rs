@@ -305,7 +305,10 @@ async fn a_cluster_that_is_rebuilt_with_its_catalog_takes_no_two_backups_with_on
             in_time(cluster[node].restore_group(id, nodes(&[node]), backup(word)))
         };
         let import = |bytes| cluster[1].import_catalog(bytes, nodes(&[1, 2]));
-        assert!(import("another file".into()).await.is_err());
+        assert!(cluster[1].export_catalog().await.is_err(), "an empty node exports");
+        for length in 0..catalog.len() {
+            assert!(import(catalog.slice(..length)).await.is_err(), "{length} bytes are taken");
+        }
         if is_early {
             import(catalog.clone()).await.unwrap();
         }
