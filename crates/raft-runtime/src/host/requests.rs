@@ -275,7 +275,7 @@ impl Page {
                 put_varint(&mut out, new.get());
                 out.put_u8(it.has_written.into());
             }
-            out.extend(is_second.then_some(u8::from(it.lacks_vote)));
+            out.extend(is_second.then_some(u8::from(it.lacks_vote) | u8::from(it.is_misled) << 1));
         }
         out.freeze()
     }
@@ -311,6 +311,7 @@ impl Page {
                     splits_to,
                     has_written,
                     lacks_vote: more & 1 != 0,
+                    is_misled: more & 2 != 0,
                     has_catalog: is_second,
                 },
             ))
@@ -439,6 +440,7 @@ mod tests {
         let replica = Replica {
             leads: true,
             lacks_vote: true,
+            is_misled: true,
             has_catalog: true,
             splits_to: Some(GroupId::new(9)),
             ..Replica::default()
@@ -455,7 +457,7 @@ mod tests {
         assert_eq!(first[0], 1, "version 0.2 compares the whole byte");
         assert_eq!(
             Page::decode(first).unwrap().replicas[0].1,
-            Replica { lacks_vote: false, has_catalog: false, ..replica }
+            Replica { lacks_vote: false, is_misled: false, has_catalog: false, ..replica }
         );
     }
 }

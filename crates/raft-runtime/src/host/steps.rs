@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::{GroupId, NodeId};
+use raft_core::{EntryId, GroupId, NodeId, Trouble};
 use raft_net::RequestHandler;
 use raft_storage::newest_membership;
-use raft_storage::operations::{Discard, Replica, Step};
+use raft_storage::operations::{Discard, Replica, Standing, Step};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -108,8 +108,13 @@ impl GroupHost {
     }
 
     pub(super) fn describe(&self, split: Option<Pending>, group: GroupInfo) -> Replica {
+        let is_replaced = |trouble: &Trouble| {
+            let Trouble::TwoHistories { ours, .. } = trouble else { return false };
+            self.catalog().standing(group.id, ours.history, EntryId::ZERO) != Standing::Current
+        };
         Replica {
             lacks_vote: group.lacks_vote,
+            is_misled: group.last == EntryId::ZERO && group.troubles.iter().any(is_replaced),
             has_catalog: true,
             runs: group.state.runs(),
             is_starting: matches!(group.state, GroupState::Starting | GroupState::NotStarted),

@@ -13,6 +13,7 @@ use raft_core::{Change, ChangeRequest, GroupId, History, NodeId, Promotion};
 use super::recovery::is_in_doubt;
 use super::split::is_split_from;
 use super::{Group, Replica, Step, Survey};
+use crate::FIRST;
 
 /// The nodes that may get replicas.
 pub type Places = BTreeMap<NodeId, Place>;
@@ -247,10 +248,14 @@ impl<'a> Planner<'a> {
         };
         let is_unwanted = !self.places.contains_key(&node) && !self.survey.answers(node);
         let is_in_vain = is_unwanted || leaving == Some(node) || self.is_wiped(group, node);
-        Some(match unsettled(group) {
-            None if is_in_vain => now(group, Change::Remove { node }),
-            Some(task) if group.leader.is_none() => task,
-            Some(_) | None => Task::Moving(lag(group, node)),
+        let misled = group.replicas.get(&node).filter(|it| it.is_misled);
+        Some(match (unsettled(group), misled) {
+            (None, _) if is_in_vain => now(group, Change::Remove { node }),
+            (None, Some(it)) => {
+                Task::Steps(vec![(node, self.discard(group, node, it, FIRST.index))])
+            }
+            (Some(task), _) if group.leader.is_none() => task,
+            _ => Task::Moving(lag(group, node)),
         })
     }
 

@@ -145,7 +145,9 @@ impl Planner<'_> {
                 replica.membership.is_empty() && !replica.is_suspended && !replica.is_unread;
             replica.history() != Some(history.id())
                 && !group.membership.is_voter(**node)
-                && (replica.last != EntryId::ZERO || !replica.runs && !has_failed)
+                && (replica.last != EntryId::ZERO
+                    || replica.is_misled
+                    || !replica.runs && !has_failed)
                 && replica.last.index < below
                 && (takes_all || is_replaced(group, **node, replica))
         };

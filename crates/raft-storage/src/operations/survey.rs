@@ -35,6 +35,8 @@ pub struct Replica {
     pub has_written: bool,
     /// Whether it has lost entries or has another past, so that it counts in no quorum.
     pub lacks_vote: bool,
+    /// Whether it is empty, and waits for a history that was replaced. It takes nothing of another.
+    pub is_misled: bool,
     /// Whether its node has a catalog and knows all steps, which version 0.2 does not.
     pub has_catalog: bool,
 }

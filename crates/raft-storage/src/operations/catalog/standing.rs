@@ -225,12 +225,7 @@ impl Catalog {
         !self.takers_of_keys(group).iter().all(is_outlasted)
     }
 
-    pub(crate) fn standing(
-        &self,
-        group: GroupId,
-        history: Option<HistoryId>,
-        last: EntryId,
-    ) -> Standing {
+    pub fn standing(&self, group: GroupId, history: Option<HistoryId>, last: EntryId) -> Standing {
         let ends = self.of(group).iter().filter_map(|it| {
             let GroupFact::Ended { history: ended, upto, keeps_copy } = it else { return None };
             // A first member may never have got an entry.

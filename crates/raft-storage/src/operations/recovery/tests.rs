@@ -1,7 +1,7 @@
 //! Plans a recovery for every survey of three nodes, before and after n1 has begun a new history.
 
 use bytes::Bytes;
-use raft_core::{Incarnation, Member, Membership, Peer, Term};
+use raft_core::{Incarnation, Member, Membership, Peer, Promotion, Term};
 
 use super::*;
 use crate::operations::{Beginning, Catalog, Fact, Places, Replacement, SplitFact, Survey};
@@ -231,6 +231,30 @@ fn a_restore_that_is_refused_starts_both_histories_of_a_fork_again() {
         let steps = vec![(*node, Step::Start)];
         assert_eq!(resume_all(&Group::new(replicas.clone())), Some(Task::Steps(steps)));
         replicas.get_mut(node).unwrap().is_suspended = false;
+    }
+}
+
+#[test]
+fn an_empty_learner_that_waits_for_a_replaced_history_is_discarded_by_a_restore_and_a_move() {
+    let ([one, two, three], places) = (nodes(), Places::new());
+    let (disk, leader) = answers(one).swap_remove(14).unwrap();
+    for is_misled in [false, true] {
+        let plan = |promotion, plan: &dyn Fn(Planner<'_>) -> Option<Task>| {
+            let (members, voters) = (leader.membership.members().clone(), [one].into());
+            let membership = Membership::from_parts(SINCE, members, voters, [].into()).unwrap();
+            let membership = membership.with_plans([(two, promotion)].into(), [].into()).unwrap();
+            let membership = membership.restored_from(NEW, SINCE);
+            let empty = Replica { runs: true, is_misled, ..Replica::default() };
+            let replicas = [(one, Replica { membership, ..leader.clone() }), (two, empty)];
+            let disks = BTreeMap::from(nodes().map(|node| (node, disk)));
+            let groups = [(GroupId::ZERO, replicas.into())].into();
+            let survey = Survey::new(disks, groups, Catalog::default());
+            let task = plan(Planner::new(&survey, &places));
+            matches!(task, Some(Task::Steps(it)) if matches!(it[..], [(_, Step::Discard(_))]))
+        };
+        let restore = plan(Promotion::Automatic, &|it| it.after_restore(GroupId::ZERO, NEW));
+        let drain = plan(Promotion::Replaces(one), &|it| it.drain(three).remove(&GroupId::ZERO));
+        assert_eq!([restore, drain], [is_misled; 2]);
     }
 }
 
