@@ -1,6 +1,6 @@
 //! What a node writes when it begins a history, and the plans of a restore and of a deletion.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft_core::{
@@ -30,6 +30,8 @@ pub struct Beginning {
     continues: bool,
     last_split: Index,
     parts: Vec<(GroupId, bool)>,
+    /// The parts that each history with a split had got back.
+    regained: BTreeMap<Option<HistoryId>, Vec<GroupId>>,
     outlasts: Vec<HistoryId>,
     pub keeps_copy: bool,
 }
@@ -64,6 +66,7 @@ impl Beginning {
             continues: true,
             last_split: ALL,
             parts: missed.map(|it| (it.new, !step.cuts.contains(&it.new))).collect(),
+            regained: BTreeMap::new(),
             outlasts: Vec::new(),
             keeps_copy: step.keeps_copy,
         }
@@ -106,11 +109,14 @@ impl Beginning {
         mut has: impl FnMut(&SplitFact) -> bool,
     ) -> Result<(), GroupId> {
         // A state may refuse a split until the earlier ones were made, as one by hashes does.
-        let mut uncut = Vec::new();
+        let mut uncut: Vec<&SplitFact> = Vec::new();
         for (split, is_there) in splits {
             let is_own = self.parts.iter().any(|it| it.0 == split.new);
-            if is_own && uncut.contains(&split.history) || has(split) {
-                uncut.push(split.history);
+            let regained = self.regained.get(&split.history).map_or(&[][..], Vec::as_slice);
+            let was_made =
+                |it: &&SplitFact| it.history == split.history || !regained.contains(&it.new);
+            if is_own && uncut.iter().any(was_made) || has(split) {
+                uncut.push(split);
                 let part = self.parts.iter_mut().find(|it| it.0 == split.new);
                 part.filter(|_| !is_there).ok_or(split.new)?.1 = true;
             }
@@ -181,6 +187,7 @@ impl Planner<'_> {
         let member =
             |(node, it): (&NodeId, &Place)| (*node, (it.address.clone(), Promotion::Automatic));
         let splits = catalog.splits(id);
+        let histories: BTreeSet<_> = splits.iter().map(|it| it.history).collect();
         let beginning = Beginning {
             members: self.places.iter().map(member).collect(),
             above: highest(&group),
@@ -188,6 +195,10 @@ impl Planner<'_> {
             continues: false,
             last_split: ALL,
             parts: splits.iter().map(|it| (it.new, false)).collect(),
+            regained: histories
+                .into_iter()
+                .map(|it| (it, catalog.regained_parts(id, it)))
+                .collect(),
             outlasts: catalog
                 .ends(id)
                 .filter_map(|it| it.0)
@@ -214,7 +225,7 @@ impl Planner<'_> {
             let regained = catalog.regained_parts(old, own.history);
             let is_bound = |it: &&&SplitFact| {
                 if it.new == new {
-                    return new == id && tells(id, id);
+                    return tells(new, new) && tells(id, id);
                 }
                 // The group may have its keys from a history that had got this part back.
                 tells(old, it.new)

@@ -9,6 +9,7 @@ use crate::operations::{
 
 const OLD: GroupId = GroupId::new(1);
 const NEW: GroupId = GroupId::new(2);
+const LATER: GroupId = GroupId::new(3);
 
 /// The facts of a restore. Only the old group has a part, and only the new one outlasts others.
 fn restore(group: GroupId, [old, by]: [u128; 2], has_part: bool, outlasts: &[u128]) -> [Fact; 2] {
@@ -52,6 +53,12 @@ fn split_of(history: u128) -> Fact {
         at: Bytes::new(),
     };
     Fact::Group(OLD, GroupFact::Split(Box::new(split)))
+}
+
+fn later_split(old: GroupId, history: u128) -> Fact {
+    let Fact::Group(_, GroupFact::Split(first)) = split_of(history) else { panic!("a split") };
+    let later = SplitFact { new: LATER, id: EntryId::new(FIRST.term, ALL), ..*first };
+    Fact::Group(old, GroupFact::Split(later.into()))
 }
 
 fn deletion(history: u128) -> Fact {
@@ -204,14 +211,25 @@ fn the_id_of_a_group_that_has_split_is_not_free() {
 
 #[test]
 fn a_backup_with_the_part_of_one_split_has_those_of_the_later_ones() {
-    let Fact::Group(_, GroupFact::Split(first)) = split_of(10) else { panic!("it is a split") };
-    let later =
-        SplitFact { new: GroupId::new(3), id: EntryId::new(FIRST.term, ALL), ..*first.clone() };
-    let mut survey = Survey::default();
-    survey.catalog.learn([split_of(10), Fact::Group(OLD, GroupFact::Split(later.clone().into()))]);
-    let places = Places::new();
-    let planned = Planner::new(&survey, &places).before_restore(OLD, false);
-    let BeforeRestore::Begins(mut beginning, _) = planned else { panic!("{planned:?}") };
-    let splits = [(*first, false), (later.clone(), true)];
-    assert_eq!(beginning.compare_parts(&splits, |it| it.new == NEW), Err(later.new));
+    // A history that had got the first part back may have split anywhere.
+    for (history, has_part) in [(10, false), (11, false), (11, true)] {
+        let mut survey = Survey::default();
+        survey.catalog.learn([split_of(10), later_split(OLD, history)]);
+        survey.catalog.learn(restore(OLD, [10, 11], has_part, &[]));
+        let places = Places::new();
+        let planned = Planner::new(&survey, &places).before_restore(OLD, false);
+        let BeforeRestore::Begins(mut beginning, mut splits) = planned else { panic!() };
+        splits[1].1 = true;
+        let refusal = beginning.compare_parts(&splits, |it| it.new == NEW).err();
+        assert_eq!(refusal, (!has_part).then_some(LATER), "{history}");
+    }
+}
+
+#[test]
+fn a_group_takes_no_backup_from_before_the_split_that_made_its_source() {
+    let (mut survey, places) = (Survey::default(), Places::new());
+    survey.catalog.learn([split_of(10), later_split(NEW, 20)]);
+    let planned = Planner::new(&survey, &places).before_restore(LATER, false);
+    let BeforeRestore::Begins(mut beginning, splits) = planned else { panic!("{planned:?}") };
+    assert_eq!(beginning.compare_parts(&splits, |it| it.new == NEW), Err(NEW));
 }
