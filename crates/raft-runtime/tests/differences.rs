@@ -66,6 +66,14 @@ fn config(id: u64, count: u64) -> RaftConfig {
     config
 }
 
+/// Lets a node win the first election.
+fn hasty(mut config: RaftConfig) -> RaftConfig {
+    config.heartbeat_interval /= 10;
+    config.election_timeout_min /= 10;
+    config.election_timeout_max /= 10;
+    config
+}
+
 fn builder(network: &Loopback, config: RaftConfig) -> Builder {
     Raft::builder(config).storage(MemoryStorage::new()).transport(network.join())
 }
@@ -175,6 +183,28 @@ async fn another_backup_is_refused_after_the_others_have_taken_snapshots_and_res
 }
 
 #[tokio::test]
+async fn another_backup_whose_node_has_led_once_is_refused_after_an_upgrade() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let start = |config: RaftConfig, counts: [u64; 2]| {
+        let mut storage = FileStorage::open(directory.path().join(config.node_id().to_string()));
+        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
+        bootstrap(storage.as_mut().unwrap(), &config, &backup).unwrap();
+        builder(&network, config).storage(storage.unwrap()).replicate(Counters::default()).unwrap()
+    };
+    let nodes = [1, 2].map(|id| start(config(id, 3), [70, 30]));
+    let third = start(hasty(config(3, 3)), [30, 70]);
+    await_refusal(third.raft()).await;
+    third.raft().shutdown().await;
+    nodes[0].propose(Command::Add(1)).await.unwrap();
+    let upgraded = on_disk(&network, config(3, 3), directory.path()).application_version(1);
+    let upgraded = upgraded.state_machine(TypedStateMachine::new(Counters::default()));
+    let upgraded = upgraded.start().unwrap();
+    await_refusal(&upgraded).await;
+    upgraded.shutdown().await;
+    end(&nodes).await;
+}
+
+#[tokio::test]
 async fn another_backup_is_refused_by_a_leader_that_has_joined_later() {
     let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
     let start = |id, counts: [u64; 2]| {
@@ -203,7 +233,7 @@ async fn another_backup_is_refused_by_a_leader_that_has_joined_later() {
 struct Odd(LoopbackTransport, Oddity);
 
 enum Oddity {
-    /// The connections stand, but no further one opens for a request.
+    /// The connections stand, but no further one opens for a request, until nobody counts those.
     Crowded(mpsc::UnboundedSender<()>),
     /// While it has members, the third node gets only offers of a later snapshot with them.
     Offering(watch::Receiver<Option<Membership>>),
@@ -236,9 +266,10 @@ impl Transport for Odd {
         self.0.handle_requests(handler);
     }
     fn request(&self, to: NodeId, request: Bytes) -> ResponseFuture<Result<Bytes, RequestError>> {
-        let Oddity::Crowded(requests) = &self.1 else { return self.0.request(to, request) };
-        _ = requests.send(());
-        Box::pin(async { Err(RequestError::NotSent) })
+        if matches!(&self.1, Oddity::Crowded(requests) if requests.send(()).is_ok()) {
+            return Box::pin(async { Err(RequestError::NotSent) });
+        }
+        self.0.request(to, request)
     }
     fn has_requests(&self) -> bool {
         true
@@ -343,11 +374,7 @@ async fn an_initial_member_with_an_entry_and_other_types_is_refused_until_it_is_
         node.raft().avoid_leading(true);
     }
     // The third node wins the first election, and its entry is refused.
-    let mut hasty = config(3, 3);
-    hasty.heartbeat_interval /= 10;
-    hasty.election_timeout_min /= 10;
-    hasty.election_timeout_max /= 10;
-    for config in [hasty, config(3, 3)] {
+    for config in [hasty(config(3, 3)), config(3, 3)] {
         let third = on_disk(&network, config, directory.path()).replicate(Reordered::default());
         let third = third.unwrap();
         await_refusal(third.raft()).await;
@@ -369,11 +396,16 @@ async fn a_member_whose_disk_does_not_know_the_types_of_its_leader_reports_them(
     }
     end(&nodes[2..]).await;
     std::fs::remove_file(directory.path().join("n3/TYPES")).unwrap();
-    let third = start(3).replicate(Reordered::default()).unwrap();
+    let (sender, mut requests) = mpsc::unbounded_channel();
+    let third = start(3).transport(Odd(network.join(), Oddity::Crowded(sender)));
+    let third = third.replicate(Reordered::default()).unwrap();
     third.raft().avoid_leading(true);
-    while !differs(third.raft()) {
-        nodes[0].propose(Command::Add(1)).await.unwrap();
+    // Its greetings of both peers and its first question fail, each in three attempts.
+    for _ in 0..10 {
+        requests.recv().await;
     }
+    drop(requests);
+    third.raft().status().wait_for(|_| differs(third.raft())).await.unwrap();
     third.raft().shutdown().await;
     end(&nodes).await;
 }

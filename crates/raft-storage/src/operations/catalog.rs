@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, checksum};
-use raft_core::{EntryId, GroupId, History, HistoryId, Index, Membership, NodeId};
+use raft_core::{EntryId, GroupId, History, HistoryId, Index, Membership, NodeId, Term};
 
 pub use self::standing::Standing;
 use super::Replica;
@@ -67,6 +67,8 @@ pub enum GroupFact {
         history: Option<HistoryId>,
         version: u32,
         fingerprint: u64,
+        /// The term of the first of these entries.
+        term: Term,
     },
 }
 

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raft_core::{
-    Body, FatalError, History, Index, InstallSnapshot, Message, NodeId, RaftNode, Time, Trouble,
+    Body, FatalError, History, Index, InstallSnapshot, Membership, Message, NodeId, RaftNode, Term,
+    Time, Trouble,
 };
 use raft_storage::FIRST;
 use raft_storage::operations::{Fact, GroupFact};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::GroupLoop;
 use crate::driver::description::{Description, Undescribed};
@@ -42,6 +43,13 @@ enum Peer {
     Differs(String),
 }
 
+/// A replica that knows of no committed entry after its backup.
+#[derive(Clone, Copy)]
+struct Untried {
+    /// The term of the entry that follows the backup in its log.
+    first_term: Option<Term>,
+}
+
 impl Newcomer {
     pub(crate) fn new(node: &RaftNode, has_types: bool, backup: Option<u64>) -> Option<Box<Self>> {
         let log = node.state().log();
@@ -61,17 +69,23 @@ impl Newcomer {
 
     /// Lets a peer that has connected again be asked anew, because it may have been corrected.
     pub(super) fn forget(&mut self, node: NodeId) {
-        self.leader.take_if(|it| *it == node);
+        self.ask_again(node);
         self.peers.retain(|peer, it| *peer != node || matches!(it, Peer::Asked(..)));
     }
 
-    pub(super) fn troubles(&self) -> impl Iterator<Item = Trouble> {
+    fn ask_again(&mut self, leader: NodeId) {
+        self.leader.take_if(|it| *it == leader);
+    }
+
+    pub(super) fn troubles(&self, members: &Membership) -> impl Iterator<Item = Trouble> {
         let refused = self.peers.iter().filter_map(|(peer, it)| {
             let Peer::Differs(reason) = it else { return None };
             Some(Trouble::OtherState { peer: *peer, reason: reason.clone() })
         });
         let is_told = self.peers.values().any(|it| matches!(it, Peer::Differs(_)));
-        refused.chain(self.other_leader.as_deref().filter(|_| !is_told).cloned())
+        let is_member =
+            |it: &&Trouble| it.node().is_some_and(|it| members.members().contains_key(&it));
+        refused.chain(self.other_leader.as_deref().filter(|_| !is_told).filter(is_member).cloned())
     }
 }
 
@@ -81,7 +95,7 @@ impl GroupLoop {
     pub(super) fn screen(&mut self, message: Message) -> Option<Message> {
         let (from, committed) = (message.from.node, self.node.state().commit_index());
         let Some(newcomer) = &mut self.watch.newcomer else { return Some(message) };
-        let is_new = self.node.state().log().last().index <= newcomer.origin;
+        let first_term = self.node.state().log().term_at(FIRST.index.next());
         let is_later = |it: &InstallSnapshot| it.snapshot.last_included.index > committed;
         let has_state = matches!(&message.body, Body::InstallSnapshot(it) if is_later(it));
         if committed > newcomer.origin && !has_state {
@@ -94,7 +108,11 @@ impl GroupLoop {
                 newcomer.leader = Some(from);
                 let own = Arc::clone(&self.running);
                 tokio::spawn(async move {
-                    own.inputs.push(Input::MetLeader(from, own.meet(from, false, false).await))
+                    let likeness = own.meet(from, false, None).await;
+                    if matches!(likeness, Likeness::Unknown) {
+                        sleep(own.timeouts.attempt_timeout).await;
+                    }
+                    own.inputs.push(Input::MetLeader(from, likeness))
                 });
             }
             return Some(message);
@@ -113,7 +131,7 @@ impl GroupLoop {
                 let own = Arc::clone(&self.running);
                 newcomer.peers.insert(from, Peer::Asked(has_state, vec![message]));
                 tokio::spawn(async move {
-                    let likeness = own.meet(from, has_state, is_new).await;
+                    let likeness = own.meet(from, has_state, Some(Untried { first_term })).await;
                     own.inputs.push(Input::Met(from, likeness));
                 });
             }
@@ -127,7 +145,7 @@ impl GroupLoop {
     pub(super) fn met_leader(&mut self, peer: NodeId, likeness: Likeness) {
         let Some(newcomer) = &mut self.watch.newcomer else { return };
         let trouble = match likeness {
-            Likeness::Unknown => return,
+            Likeness::Unknown => return newcomer.ask_again(peer),
             Likeness::Same => None,
             Likeness::Differs(reason) => Some(Box::new(Trouble::OtherState { peer, reason })),
         };
@@ -143,12 +161,13 @@ impl GroupLoop {
         let newcomer = self.watch.newcomer.as_mut().filter(|_| has_moved_on);
         let Some(fingerprint) = newcomer.and_then(|it| it.backup.take()) else { return };
         // A snapshot of the leader may have replaced a backup that was never compared.
-        if self.node.state().log().base().index > FIRST.index {
-            return;
-        }
+        let log = self.node.state().log();
+        let term = log.term_at(FIRST.index.next()).filter(|_| log.base().index <= FIRST.index);
+        let Some(term) = term else { return };
         let own = Arc::clone(&self.running);
         let history = self.node.state().membership().history().map(History::id);
-        let fact = GroupFact::Backup { history, version: own.application_version, fingerprint };
+        let fact =
+            GroupFact::Backup { history, version: own.application_version, fingerprint, term };
         tokio::spawn(async move { own.remember([Fact::Group(own.group, fact)]).await });
     }
 
@@ -191,8 +210,9 @@ impl Running {
     }
 
     /// Compares the backup with that of a leader, or else with what the catalog has recorded.
-    /// A replica that `is_new` also differs if only other versions have recorded a fingerprint.
-    fn other_backup(&self, leader: &Description, is_new: bool) -> Option<String> {
+    /// An `untried` replica also differs if only other versions have recorded a fingerprint, unless
+    /// it has the first entry of the group, which it has got or given after a comparison.
+    fn other_backup(&self, leader: &Description, untried: Option<Untried>) -> Option<String> {
         let own = self.first_fingerprint()?;
         let differs = || {
             "they were bootstrapped with different states: bootstrap the node with the wrong one \
@@ -206,11 +226,14 @@ impl Running {
         let own_history = self.shared.status.borrow().membership.history().map(History::id);
         let catalog = self.knowledge.catalog.lock();
         let recorded = catalog.of(self.group).iter().filter_map(|it| {
-            let GroupFact::Backup { history, version, fingerprint } = *it else { return None };
-            (history == own_history).then_some((version, fingerprint))
+            let GroupFact::Backup { history, version, fingerprint, term } = *it else {
+                return None;
+            };
+            (history == own_history).then_some((version, fingerprint, term))
         });
         let is_own = |version| version == self.application_version;
-        let (version, theirs) = recorded.max_by_key(|it| (is_own(it.0), it.1 == own))?;
+        let (version, theirs, term) = recorded.max_by_key(|it| (is_own(it.0), it.1 == own))?;
+        let is_new = untried.is_some_and(|it| it.first_term != Some(term));
         if is_own(version) || !is_new || theirs == own {
             return (is_own(version) && theirs != own).then(differs);
         }
@@ -220,7 +243,7 @@ impl Running {
         ))
     }
 
-    async fn meet(&self, node: NodeId, with_state: bool, is_new: bool) -> Likeness {
+    async fn meet(&self, node: NodeId, with_state: bool, untried: Option<Untried>) -> Likeness {
         let (heard_at, peer) = (Instant::now(), self.knowledge.peer(node));
         let mut peer = peer.lock().await;
         // One answer counts for all groups that the peer had started when it was asked.
@@ -250,7 +273,7 @@ impl Running {
             }
         }
         // A snapshot replaces the backup.
-        let reason = self.other_backup(&theirs, is_new).filter(|_| !with_state);
+        let reason = self.other_backup(&theirs, untried).filter(|_| !with_state);
         reason.map_or(Likeness::Same, Likeness::Differs)
     }
 }

@@ -86,7 +86,8 @@ impl GroupLoop {
     /// The troubles of the protocol, and those of the state machine.
     pub(super) fn troubles(&mut self, now: Time) -> Vec<Trouble> {
         let mut troubles = self.node.troubles();
-        troubles.extend(self.watch.newcomer.iter().flat_map(|it| it.troubles()));
+        let members = self.node.state().membership();
+        troubles.extend(self.watch.newcomer.iter().flat_map(|it| it.troubles(members)));
         troubles.extend(self.watch.differs.as_deref().cloned());
         let unreadable = self.watch.unreadable.clone();
         troubles.extend(unreadable.map(|reason| Trouble::UnreadableSnapshot { reason }));

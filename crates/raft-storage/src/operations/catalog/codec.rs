@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
-use raft_core::{GroupId, HistoryId, Index, NodeId};
+use raft_core::{GroupId, HistoryId, Index, NodeId, Term};
 
 use super::{Fact, GroupFact, Replacement, SplitFact};
 use crate::fields::{put_bytes, put_history, put_id, take_history, take_id};
@@ -115,11 +115,12 @@ impl GroupFact {
                 out.put_u8(8);
                 out.put_u32_le(*version);
             }
-            Self::Backup { history, version, fingerprint } => {
+            Self::Backup { history, version, fingerprint, term } => {
                 out.put_u8(10);
                 put_history(out, *history);
                 out.put_u32_le(*version);
                 out.put_u64_le(*fingerprint);
+                put_varint(out, term.get());
             }
         }
     }
@@ -164,6 +165,7 @@ impl GroupFact {
                 history: take_history(it)?,
                 version: it.u32("version")?,
                 fingerprint: it.u64("fingerprint")?,
+                term: Term::new(it.varint("term")?),
             },
             _ => return Ok(None),
         }))
