@@ -108,20 +108,28 @@ impl Beginning {
         splits: &[(SplitFact, bool)],
         mut has: impl FnMut(&SplitFact) -> bool,
     ) -> Result<(), GroupId> {
+        let (mut uncut, mut others): (Vec<_>, Vec<_>) = splits.iter().partition(|it| has(&it.0));
         // A state may refuse a split until the earlier ones were made, as one by hashes does.
-        let mut uncut: Vec<&SplitFact> = Vec::new();
-        for (split, is_there) in splits {
-            let is_own = self.parts.iter().any(|it| it.0 == split.new);
-            let regained = self.regained.get(&split.history).map_or(&[][..], Vec::as_slice);
-            let was_made =
-                |it: &&SplitFact| it.history == split.history || !regained.contains(&it.new);
-            if is_own && uncut.iter().any(was_made) || has(split) {
-                uncut.push(split);
-                let part = self.parts.iter_mut().find(|it| it.0 == split.new);
-                part.filter(|_| !is_there).ok_or(split.new)?.1 = true;
-            }
+        others.retain(|(split, _)| self.parts.iter().any(|it| it.0 == split.new));
+        let mut next = 0;
+        while let Some((earlier, _)) = uncut.get(next).copied() {
+            uncut.extend(others.extract_if(.., |it| self.follows(&it.0, earlier)));
+            next += 1;
+        }
+        for (split, is_there) in uncut {
+            let part = self.parts.iter_mut().find(|it| it.0 == split.new);
+            part.filter(|_| !is_there).ok_or(split.new)?.1 = true;
         }
         Ok(())
+    }
+
+    /// Whether a group had given the part of an earlier split away when it made this one. The
+    /// entries of two histories have no order.
+    fn follows(&self, split: &SplitFact, earlier: &SplitFact) -> bool {
+        if split.history == earlier.history {
+            return earlier.id < split.id;
+        }
+        self.regained.get(&split.history).is_none_or(|it| !it.contains(&earlier.new))
     }
 
     /// The facts that a node stores before it writes the history `by`.
