@@ -122,8 +122,8 @@ async fn compare(own: &Running) -> Option<()> {
     })?;
     let reason = format!(
         "their states after entry {index} are not equal; make `apply` deterministic and the \
-         initial states equal, and then give the nodes with the wrong state an empty disk, \
-         without their databases"
+         initial states of all nodes and releases equal, and then give the nodes with the wrong \
+         state an empty disk, without their databases"
     );
     let trouble = (!is_same).then(|| Box::new(Trouble::OtherState { peer, reason }));
     own.inputs.push(Input::Compared(trouble)).then_some(())
