@@ -341,6 +341,14 @@ impl Operation {
         let mut places = nodes.map(checked_nodes).transpose()?.unwrap_or_default();
         places.retain(|node, _| !self.lost.contains(node));
         let me = self.host.id();
+        // All groups share the connection to a node, so a wrong address in one would harm all.
+        for (node, used) in self.host.registry().peers.lock().members() {
+            let other = places.get_mut(&node).filter(|it| it.address != used);
+            if let Some(place) = other.filter(|_| node != me && !used.is_empty()) {
+                tracing::warn!(%node, "the node keeps its address: change it with update_address");
+                place.address = used;
+            }
+        }
         let needs_program = matches!(self.goal, Goal::Recover | Goal::Restore(..) | Goal::Split(_));
         let fault = match self.goal {
             _ if self.lost.contains(&me) => format!("{me} is named as lost: call another node"),

@@ -289,6 +289,15 @@ async fn a_backup_from_before_a_split_is_refused_for_the_new_group() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_with_an_outdated_address_keeps_the_one_at_which_the_node_runs() {
+    let cluster = Cluster::new(2, 1).await;
+    in_time(cluster[1].restore_group(ID, [(1, "n1"), (2, "old")], backup("a"))).await.unwrap();
+    let membership = cluster[1].raft(ID).unwrap().membership().await;
+    assert_eq!(membership.members()[&node(2)].address, "n2");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_is_rebuilt_with_its_catalog_takes_no_two_backups_with_one_key() {
     let (lost, [earlier, new]) = (Cluster::new(1, 1).await, [8, 9].map(GroupId::new));
     lost.write(1, 1, "head|tail").await;
