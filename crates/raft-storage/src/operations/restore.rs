@@ -333,7 +333,7 @@ impl Planner<'_> {
 }
 
 /// The fact that the last member of a group stores before it deletes its replica. A group that
-/// never had another member or history needs none.
+/// never had another member or history needs none, unless old replicas of its source have its keys.
 pub fn last_member_leaves(
     id: GroupId,
     membership: &Membership,
@@ -342,6 +342,7 @@ pub fn last_member_leaves(
 ) -> Option<Fact> {
     let history = membership.history();
     let is_first = membership.last_change() <= history.map(History::since).unwrap_or_default()
+        && catalog.source_of(id).is_none()
         && history.is_none_or(|it| !catalog.of(id).contains(&GroupFact::Begun(it.id())));
     let ended =
         GroupFact::Ended { history: history.map(History::id), upto: last, keeps_copy: true };

@@ -5,6 +5,7 @@ use raft_core::{Member, Term};
 use super::*;
 use crate::operations::{
     ALL, BeforeRestore, Beginning, Creation, Cut, Places, Planner, Survey, Survive,
+    last_member_leaves,
 };
 
 const OLD: GroupId = GroupId::new(1);
@@ -225,6 +226,17 @@ fn a_backup_with_the_part_of_one_split_has_those_of_the_later_ones() {
         let refusal = beginning.compare_parts(&splits, |it| it.new == NEW).err();
         assert_eq!(refusal, (!has_part).then_some(LATER), "{history}");
     }
+}
+
+#[test]
+fn the_only_member_of_a_group_that_was_split_off_records_its_end() {
+    let member = Member { address: Bytes::new(), incarnation: None };
+    let alone = Membership::bootstrap([(NodeId::new(1).unwrap(), member)].into());
+    let alone = alone.brought_by(FIRST).restored_from(HistoryId::new(20), FIRST);
+    let mut catalog = Catalog::default();
+    assert_eq!(last_member_leaves(NEW, &alone, FIRST, &catalog), None);
+    catalog.learn([split_of(10)]);
+    assert!(last_member_leaves(NEW, &alone, FIRST, &catalog).is_some());
 }
 
 #[test]
