@@ -1,5 +1,4 @@
 //! SQLite as a `Database`. A command is a statement with parameters, and its answer has the rows.
-use std::fs;
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 
@@ -103,6 +102,6 @@ impl Database for Sqlite {
     fn delete(self) -> Result<()> {
         // The last connection removes the files of the write-ahead log when it closes.
         self.0.close().map_err(|(_, error)| error)?;
-        Ok(fs::remove_file(self.1)?)
+        Ok(std::fs::remove_file(self.1)?)
     }
 }

@@ -1,8 +1,7 @@
 //! The statements that all nodes can run alike.
 use raft_runtime::FatalError;
 use rusqlite::ErrorCode::{ConstraintViolation, TooBig, TypeMismatch, Unknown};
-use rusqlite::types::ValueRef;
-use rusqlite::{Connection, Error, Row, ToSql, params_from_iter};
+use rusqlite::{Connection, Error, Row, ToSql, params_from_iter, types::ValueRef};
 use serde_json::Value as Json;
 
 /// SQL, and its parameters.
@@ -23,18 +22,22 @@ const RANDOM: &str = "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%:3\"%:4\"%'";
 fn check_words(sql: &str) -> Result<(), String> {
     let sql = sql.to_lowercase();
     let is_bad = |it: &&str| REFUSED.split(' ').any(|no| no == *it) || it.starts_with("pragma_");
-    let word = sql.split(|it: char| !it.is_alphanumeric() && it != '_').find(is_bad);
+    let words = sql.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let word = words.map(|it| it.trim_start_matches(char::is_numeric)).find(is_bad);
     word.map_or(Ok(()), |word| Err(format!("a replicated statement cannot have the word {word}")))
 }
 
-/// A backup may have a schema that has not come through `execute`, and pages of another size.
+/// A copy may be damaged. A backup may have a schema that has not come through `execute`, and
+/// pages of another size.
 pub(crate) fn admit(copy: &Connection) -> Result<(), FatalError> {
     let schema = "SELECT group_concat(sql, ' ') FROM sqlite_schema WHERE name != 'raft_records'";
-    let schema: Option<String> = copy.query_row(schema, [], |row| row.get(0))?;
-    check_words(&schema.unwrap_or_default()).map_err(FatalError::new)?;
-    if copy.query_row("PRAGMA encoding", [], |row| row.get::<_, String>(0))? != "UTF-8" {
+    let ask = |sql| copy.query_row(sql, [], texts).map(|row| row.concat());
+    check_words(&ask(schema)?).map_err(FatalError::new)?;
+    if ask("PRAGMA quick_check(1)")? != "ok" {
+        return Err(FatalError::new("the database is damaged: move it away, to have it rebuilt"));
+    } else if ask("PRAGMA encoding")? != "UTF-8" {
         return Err(FatalError::new("the backup is in UTF-16: dump it into a new database"));
-    } else if copy.query_row("PRAGMA page_size", [], |row| row.get::<_, u32>(0))? != 4096 {
+    } else if ask("PRAGMA page_size")? != "4096" {
         copy.execute_batch("PRAGMA journal_mode = OFF; PRAGMA page_size = 4096; VACUUM")?;
     }
     Ok(())
@@ -63,12 +66,9 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
         let is_random = sql.to_lowercase().contains("create") && db.prepare(RANDOM)?.exists([])?;
         Ok(if is_random { Err("give the columns distinct names".to_owned()) } else { Ok(rows) })
     });
-    match rows.as_ref().err().and_then(Error::sqlite_error_code) {
-        None | Some(ConstraintViolation | TooBig | TypeMismatch | Unknown) => {
-            Ok(rows.unwrap_or_else(|error| Err(error.to_string())))
-        }
-        Some(_) => rows,
-    }
+    let code = rows.as_ref().err().and_then(Error::sqlite_error_code);
+    let of_all = matches!(code, None | Some(ConstraintViolation | TooBig | TypeMismatch | Unknown));
+    if of_all { Ok(rows.unwrap_or_else(|error| Err(error.to_string()))) } else { rows }
 }
 
 fn parameter(json: &Json) -> Box<dyn ToSql + '_> {

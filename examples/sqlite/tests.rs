@@ -61,6 +61,18 @@ fn the_fingerprint_tells_rows_apart_that_have_the_same_bytes_and_ignores_the_rec
 }
 
 #[test]
+fn a_database_with_a_damaged_page_gives_no_snapshot() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("db");
+    rusqlite::Connection::open(&path).unwrap().execute_batch("CREATE TABLE t (n)").unwrap();
+    let mut pages = std::fs::read(&path).unwrap();
+    pages[4096..].fill(0);
+    std::fs::write(&path, pages).unwrap();
+    let mut snapshot = Machine::new(move || Sqlite::open(path.clone())).snapshot().unwrap();
+    assert!(snapshot.read_all().unwrap_err().to_string().contains("damaged"));
+}
+
+#[test]
 fn a_backup_may_have_other_pages_but_no_schema_that_undoes_a_batch() {
     let directory = tempfile::tempdir().unwrap();
     let machine = |name: &str, sql: &str| {

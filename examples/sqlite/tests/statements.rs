@@ -12,7 +12,7 @@ fn empty_database() -> impl FnMut(&str) -> crate::statements::Answer {
 fn a_statement_that_would_stop_or_part_the_nodes_gets_an_answer() {
     let mut run = empty_database();
     let (script, pragma) = ("SELECT 1;".repeat(50_000), "SELECT * FROM pragma_page_count");
-    for sql in ["", "-- note", "END", "ATTACH ':memory:' AS a", pragma, &script] {
+    for sql in ["", "-- note", "END", "ATTACH ':memory:' AS a", "SELECT ?1date", pragma, &script] {
         assert!(run(sql).unwrap_err().starts_with("a replicated statement"), "{sql}");
     }
     assert_eq!(run("SELECT CASE WHEN 1 THEN CAST(x'ff' AS TEXT) END").unwrap(), [["\u{fffd}"]]);
