@@ -233,7 +233,7 @@ async fn another_backup_is_refused_by_a_leader_that_has_joined_later() {
 struct Odd(LoopbackTransport, Oddity);
 
 enum Oddity {
-    /// The connections stand, but no further one opens for a request, until nobody counts those.
+    /// The connections stand, but no further one opens for a request while the test counts them.
     Crowded(mpsc::UnboundedSender<()>),
     /// While it has members, the third node gets only offers of a later snapshot with them.
     Offering(watch::Receiver<Option<Membership>>),
