@@ -253,7 +253,9 @@ struct Export<D: Database> {
 impl<D: Database> SnapshotSource for Export<D> {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
         if let Some(view) = self.view.take() {
-            self.source = D::export(view).map_err(|it| SnapshotError::io(it.reason()))?;
+            // The node reports this kind of error as a trouble.
+            let refusal = |it: FatalError| format!("the export has failed: {}", it.reason());
+            self.source = D::export(view).map_err(|it| SnapshotError::Malformed(refusal(it)))?;
         }
         self.source.next_chunk()
     }

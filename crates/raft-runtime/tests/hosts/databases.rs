@@ -161,6 +161,17 @@ async fn a_database_that_was_set_back_or_wiped_gets_each_command_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_that_cannot_be_exported_is_reported() {
+    let sums = Sums::new().await;
+    sums.add(TOO_LARGE).await;
+    let raft = sums.0[1].raft(ID).unwrap();
+    assert!(raft.snapshot().await.unwrap_err().to_string().contains("no space"));
+    until(async || raft.troubles().iter().find(|it| it.to_string().contains("no space")).cloned())
+        .await;
+    sums.0.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_tag_gets_its_first_answer_after_a_restart_of_all_nodes() {
     let mut sums = Sums::new().await;
     let client = sums.handle(1).await.raft().open_session().await.unwrap().client();
