@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use raft_runtime::database::Database;
 use raft_runtime::port::{Bytes, Checksum, FatalError};
 use raft_runtime::{SnapshotCursor, SnapshotError, SnapshotItems, SnapshotSource};
-use rusqlite::{Connection, MAIN_DB};
+use rusqlite::{Connection, MAIN_DB, config::DbConfig};
 use tempfile::NamedTempFile;
 
 use crate::statements::{Answer, Statement, admit, execute, texts};
@@ -24,6 +24,8 @@ pub(crate) struct Sqlite(Connection, PathBuf);
 impl Sqlite {
     pub(crate) fn open(path: PathBuf) -> Result<Self> {
         let db = Connection::open(&path)?;
+        // SQLite would take the quoted name of a missing column for a text, and index that.
+        db.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DDL, false)?;
         // The log has each command durably, so a commit need not wait for the disk.
         db.execute_batch(
             "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;

@@ -33,12 +33,11 @@ pub(crate) fn admit(copy: &Connection) -> Result<(), FatalError> {
     let schema = "SELECT group_concat(sql, ' ') FROM sqlite_schema WHERE name != 'raft_records'";
     let ask = |sql| copy.query_row(sql, [], texts).map(|row| row.concat());
     check_words(&ask(schema)?).map_err(FatalError::new)?;
-    if ask("PRAGMA quick_check(1)")? != "ok" {
-        return Err(FatalError::new("the database is damaged: move it away, to have it rebuilt"));
-    } else if ask("PRAGMA encoding")? != "UTF-8" {
-        return Err(FatalError::new("the backup is in UTF-16: dump it into a new database"));
-    } else if ask("PRAGMA page_size")? != "4096" {
-        copy.execute_batch("PRAGMA journal_mode = OFF; PRAGMA page_size = 4096; VACUUM")?;
+    let damage = ask("PRAGMA integrity_check(1)")?;
+    if damage != "ok" {
+        return Err(FatalError::new(format!("{damage}: move the database away, or mend the row")));
+    } else if ask("PRAGMA encoding")? != "UTF-8" || ask("PRAGMA page_size")? != "4096" {
+        return Err(FatalError::new("convert the backup to UTF-8 and a page_size of 4096"));
     }
     Ok(())
 }

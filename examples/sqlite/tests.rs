@@ -61,19 +61,20 @@ fn the_fingerprint_tells_rows_apart_that_have_the_same_bytes_and_ignores_the_rec
 }
 
 #[test]
-fn a_database_with_a_damaged_page_gives_no_snapshot() {
+fn a_database_with_a_damaged_index_gives_no_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("db");
-    rusqlite::Connection::open(&path).unwrap().execute_batch("CREATE TABLE t (n)").unwrap();
+    let table = "CREATE TABLE t (n UNIQUE); INSERT INTO t VALUES ('b')";
+    rusqlite::Connection::open(&path).unwrap().execute_batch(table).unwrap();
     let mut pages = std::fs::read(&path).unwrap();
-    pages[4096..].fill(0);
+    *pages.last_mut().unwrap() ^= 1;
     std::fs::write(&path, pages).unwrap();
     let mut snapshot = Machine::new(move || Sqlite::open(path.clone())).snapshot().unwrap();
-    assert!(snapshot.read_all().unwrap_err().to_string().contains("damaged"));
+    assert!(snapshot.read_all().unwrap_err().to_string().contains("missing from index"));
 }
 
 #[test]
-fn a_backup_may_have_other_pages_but_no_schema_that_undoes_a_batch() {
+fn a_backup_is_refused_with_other_pages_or_a_schema_that_undoes_a_batch() {
     let directory = tempfile::tempdir().unwrap();
     let machine = |name: &str, sql: &str| {
         let path = directory.path().join(name);
@@ -81,7 +82,7 @@ fn a_backup_may_have_other_pages_but_no_schema_that_undoes_a_batch() {
         Machine::new(move || Sqlite::open(path.clone()))
     };
     let large = machine("large", "PRAGMA page_size = 8192; CREATE TABLE t (n)");
-    machine("empty", "").restore(&mut *large.snapshot().unwrap()).unwrap();
+    assert!(large.snapshot().unwrap().read_all().unwrap_err().to_string().contains("page_size"));
     let undoing = machine("undoing", "CREATE TABLE t (n UNIQUE ON CONFLICT ROLLBACK)");
     assert!(undoing.snapshot().unwrap().read_all().unwrap_err().to_string().contains("rollback"));
 }

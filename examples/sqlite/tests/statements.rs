@@ -26,6 +26,13 @@ fn a_table_whose_columns_would_get_random_names_is_not_created() {
 }
 
 #[test]
+fn an_index_of_a_column_that_does_not_exist_yet_is_not_created() {
+    let mut run = empty_database();
+    run("CREATE TABLE t (n)").unwrap();
+    run("CREATE INDEX i ON t (\"email\")").unwrap_err();
+}
+
+#[test]
 fn a_parameter_keeps_its_type() {
     let mut db = Sqlite::open(":memory:".into()).unwrap();
     let mut kind = |value| db.apply(("SELECT typeof(?)".into(), vec![value])).unwrap();
