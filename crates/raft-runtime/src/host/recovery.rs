@@ -185,6 +185,8 @@ impl GroupHost {
             self.try_backup(id, history)?;
         }
         let old = if beginning.keeps_copy { self.keep_copy(id, old)? } else { old };
+        let taker = beginning.overtaken_by(id, &self.catalog());
+        taker.map_or(Ok(()), |new| Err(StartError::HasPart { group: id, new }))?;
         self.record(beginning.facts(id, history))?;
         self.with_storage(move |storage: &mut dyn Storage| write(storage, &writes))??;
         // If this fails, the start replaces the database or reports why it cannot.

@@ -32,6 +32,8 @@ pub struct Beginning {
     parts: Vec<(GroupId, bool)>,
     /// The parts that each history with a split had got back.
     regained: BTreeMap<Option<HistoryId>, Vec<GroupId>>,
+    /// The later histories of the groups that were split from this one, as the plan saw them.
+    relatives: BTreeSet<HistoryId>,
     outlasts: Vec<HistoryId>,
     pub keeps_copy: bool,
 }
@@ -67,6 +69,7 @@ impl Beginning {
             last_split: ALL,
             parts: missed.map(|it| (it.new, !step.cuts.contains(&it.new))).collect(),
             regained: BTreeMap::new(),
+            relatives: BTreeSet::new(),
             outlasts: Vec::new(),
             keeps_copy: step.keeps_copy,
         }
@@ -132,6 +135,18 @@ impl Beginning {
         self.regained.get(&split.history).is_none_or(|it| !it.contains(&earlier.new))
     }
 
+    /// A group that has got keys of the backup since the plan was made. A large backup takes long
+    /// to write.
+    pub fn overtaken_by(&self, id: GroupId, catalog: &Catalog) -> Option<GroupId> {
+        let has_begun =
+            |new| histories_of_family(catalog, new).any(|it| !self.relatives.contains(&it));
+        let has_keys = |new: &GroupId| {
+            let part = self.parts.iter().find(|it| it.0 == *new);
+            part.is_none_or(|it| it.1 && has_begun(*new))
+        };
+        catalog.splits(id).iter().map(|it| it.new).find(has_keys).filter(|_| !self.continues)
+    }
+
     /// The facts that a node stores before it writes the history `by`.
     pub fn facts(&self, id: GroupId, by: HistoryId) -> impl Iterator<Item = Fact> {
         self.replaces.iter().map(move |(old, upto)| {
@@ -158,6 +173,10 @@ impl Beginning {
         Membership::from_parts(first, members.collect(), [me.node].into(), [].into())?
             .with_plans(promotions, BTreeMap::new())
     }
+}
+
+fn histories_of_family(catalog: &Catalog, id: GroupId) -> impl Iterator<Item = HistoryId> {
+    catalog.family(id).into_iter().flat_map(|it| catalog.later_histories(it).map(|it| it.0))
 }
 
 /// What a restore does next, until its backup is written.
@@ -207,6 +226,7 @@ impl Planner<'_> {
                 .into_iter()
                 .map(|it| (it, catalog.regained_parts(id, it)))
                 .collect(),
+            relatives: histories_of_family(catalog, id).collect(),
             outlasts: catalog
                 .ends(id)
                 .filter_map(|it| it.0)
@@ -255,6 +275,13 @@ impl Planner<'_> {
         };
         // The group from which this one was split may have got its keys back.
         let is_doubled = self.survey.catalog.line_of(id).any(|it| self.survey.is_in_conflict(it));
+        // A group with keys of the backup may have begun while that was written.
+        let catalog = &self.survey.catalog;
+        let parts =
+            catalog.kept_parts(id, Some(history)).into_iter().flat_map(|it| catalog.family(it));
+        let mut stopped =
+            parts.filter_map(|it| self.survey.groups.get(&it)).flat_map(|it| it.retired.values());
+        let is_doubled = is_doubled || stopped.any(|it| matches!(it.1, Standing::Orphan { .. }));
         // A history that the restore had only heard of keeps its entries.
         let mut seen = group.clone();
         let has_seen = |it: &Replica| self.survey.catalog.has_seen(id, it.history(), history);

@@ -4,7 +4,7 @@ use raft_core::{Member, Term};
 
 use super::*;
 use crate::operations::{
-    ALL, BeforeRestore, Beginning, Creation, Cut, Places, Planner, Survey, Survive,
+    ALL, BeforeRestore, Beginning, Creation, Cut, Places, Planner, Survey, Survive, Task,
     last_member_leaves,
 };
 
@@ -237,6 +237,43 @@ fn the_only_member_of_a_group_that_was_split_off_records_its_end() {
     assert_eq!(last_member_leaves(NEW, &alone, FIRST, &catalog), None);
     catalog.learn([split_of(10)]);
     assert!(last_member_leaves(NEW, &alone, FIRST, &catalog).is_some());
+}
+
+#[test]
+fn a_backup_is_not_written_once_another_group_has_got_its_keys() {
+    for has_part in [false, true] {
+        let (mut survey, places) = (Survey::default(), Places::new());
+        survey.catalog.learn([split_of(10)]);
+        let planned = Planner::new(&survey, &places).before_restore(OLD, false);
+        let BeforeRestore::Begins(mut beginning, splits) = planned else { panic!("{planned:?}") };
+        beginning.compare_parts(&splits, |_| has_part).unwrap();
+        let [mut restored, mut split] = [survey.catalog.clone(), survey.catalog];
+        assert_eq!(beginning.overtaken_by(OLD, &restored), None);
+        restored.learn(restore(NEW, [20, 21], false, &[]));
+        assert_eq!(beginning.overtaken_by(OLD, &restored), has_part.then_some(NEW));
+        split.learn([later_split(OLD, 10)]);
+        assert_eq!(beginning.overtaken_by(OLD, &split), Some(LATER));
+    }
+}
+
+#[test]
+fn a_restore_that_has_stopped_a_group_with_its_keys_is_a_conflict() {
+    let (node, places) = (NodeId::new(1).unwrap(), Places::new());
+    let replicas = |history| {
+        let member = Member { address: Bytes::new(), incarnation: None };
+        let alone = Membership::bootstrap([(node, member)].into()).brought_by(FIRST);
+        let membership = alone.restored_from(HistoryId::new(history), FIRST);
+        let runs = Replica { runs: true, leads: true, is_settled: true, ..Replica::default() };
+        BTreeMap::from([(node, Replica { membership, term: FIRST.term, last: FIRST, ..runs })])
+    };
+    for has_part in [false, true] {
+        let mut catalog = Catalog::default();
+        catalog.learn([split_of(10)].into_iter().chain(restore(OLD, [10, 11], has_part, &[])));
+        let groups = [(OLD, replicas(11)), (NEW, replicas(20))].into();
+        let survey = Survey::new(BTreeMap::new(), groups, catalog);
+        let task = Planner::new(&survey, &places).after_restore(OLD, HistoryId::new(11));
+        assert_eq!(task, has_part.then_some(Task::Conflict));
+    }
 }
 
 #[test]
