@@ -83,7 +83,8 @@ impl History {
     }
 
     /// Whether the log of this history certainly has another entry in the place of this one.
-    pub(crate) fn lacks(&self, entry: EntryId) -> bool {
+    #[doc(hidden)]
+    pub fn lacks(&self, entry: EntryId) -> bool {
         let mut firsts = self.leaderships.iter().map(|leadership| leadership.first);
         match firsts.clone().rfind(|first| first.index <= entry.index) {
             Some(first) => first.term != entry.term,

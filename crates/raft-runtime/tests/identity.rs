@@ -114,7 +114,7 @@ async fn stays_silent(replica: &Raft) {
     assert!(!matches!(answer, Ok(Ok(_))), "it answers {answer:?}");
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         if entry.path().is_dir() {

@@ -205,6 +205,31 @@ async fn a_database_from_before_a_restore_is_replaced_and_a_copy_of_it_is_kept()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_with_writes_that_the_group_has_lost_is_copied_before_a_snapshot_replaces_it() {
+    let (directory, [old, new]) = (tempfile::tempdir().unwrap(), <[File; 2]>::default());
+    let [log, image] = ["log", "image"].map(|it| directory.path().join(it));
+    let start = |log: &PathBuf, file: &File| {
+        let node = raft_runtime::Raft::builder(RaftConfig::new(1, vec![]));
+        let node = node.storage(FileStorage::open(log).unwrap());
+        let node = node.transport(Loopback::network().join());
+        node.replicate_database(Sum::opener(Arc::clone(file))).unwrap()
+    };
+    let node = start(&log, &old);
+    node.propose(1).await.unwrap();
+    crate::identity::copy(&log, &image);
+    node.propose(10).await.unwrap();
+    node.raft().shutdown().await;
+    let node = start(&image, &new);
+    node.propose(100).await.unwrap();
+    node.raft().snapshot().await.unwrap();
+    node.raft().shutdown().await;
+    let node = start(&image, &old);
+    assert_eq!(node.read(Consistency::Linearizable, |it| it).await, Ok(101));
+    assert_eq!(node.raft().discarded().unwrap().len(), 1);
+    node.raft().shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_bootstrap_replaces_a_database_whose_backup_had_the_same_bytes() {
     let (file, config) = (File::default(), RaftConfig::new(1, vec![2, 3]));
     for sum in [12, 21] {

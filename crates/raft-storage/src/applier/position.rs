@@ -117,7 +117,9 @@ impl Applier {
             None => theirs.since().index <= held.index,
             Some(id) => {
                 let differs = |(term, nonce)| term == held.term && nonce != ours.nonce;
-                id != theirs.id() || theirs.leaders().any(differs)
+                // Disks that go back lose the end of a term, whose leader stays the same.
+                let was_lost = held.index < covered.index && theirs.lacks(held);
+                id != theirs.id() || theirs.leaders().any(differs) || was_lost
             }
         };
         // A log keeps its history once it has one.
