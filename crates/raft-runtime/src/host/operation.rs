@@ -385,14 +385,22 @@ impl Operation {
         }
         // A group may have moved to nodes that no replica at hand names.
         let catalog = &survey.catalog;
-        let needs_all = if let Goal::Restore(id, Backup::Unwritten(_)) = self.goal {
-            !catalog.splits(id).is_empty()
-                || catalog.source_of(id).is_some()
-                || survey.may_run_elsewhere(id)
-        } else if let Goal::Delete(id, None) = self.goal {
-            survey.groups.contains_key(&id) && survey.may_run_elsewhere(id)
-        } else {
-            matches!(self.goal, Goal::Recover) && Planner::new(survey, places).would_replace()
+        let needs_all = match self.goal {
+            Goal::Restore(id, Backup::Unwritten(_)) => {
+                !catalog.splits(id).is_empty()
+                    || catalog.source_of(id).is_some()
+                    || survey.may_run_elsewhere(id)
+            }
+            Goal::Delete(id, None) if survey.groups.contains_key(&id) => {
+                survey.may_run_elsewhere(id)
+            }
+            // Other nodes may have restored a group that has ended.
+            Goal::Delete(id, None) => catalog.has_ended(id),
+            Goal::Recover => {
+                survey.misses_a_group() || Planner::new(survey, places).would_replace()
+            }
+            Goal::Drain(_) | Goal::Readmit(_) | Goal::UpdateAddress(..) => survey.misses_a_group(),
+            Goal::Rebalance(_) | Goal::Restore(..) | Goal::Split(_) | Goal::Delete(..) => false,
         };
         needed.extend(catalog.nodes().map(|it| it.0).filter(|_| needs_all));
         needed.extend(places.keys().chain([&self.host.id()]));

@@ -697,3 +697,23 @@ async fn await_silence(operation: Operation, id: u64) {
         ended = operation.into_future() => panic!("{ended:?}"),
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operations_wait_for_the_nodes_of_a_group_that_no_other_node_shows() {
+    let (mut cluster, apart) = (Cluster::new(3, 1).await, GroupId::new(9));
+    in_time(cluster[1].add_groups([apart], nodes(&[1]))).await.unwrap();
+    in_time(cluster[1].delete_group(apart)).await.unwrap();
+    cluster.start(4).await;
+    in_time(cluster[1].add_groups([GroupId::new(7)], nodes(&[4]))).await.unwrap();
+    cluster.write(4, 7, "7").await;
+    in_time(cluster[4].recover()).await.unwrap();
+    for id in 1..=3 {
+        cluster.stop(id).await;
+    }
+    await_silence(cluster[4].recover().without([1, 2].map(node)), 3).await;
+    await_silence(cluster[4].drain(node(1), nodes(&[4])), 3).await;
+    await_silence(cluster[4].readmit_node(node(1)), 3).await;
+    // The others may have restored it meanwhile.
+    await_silence(cluster[4].delete_group(apart).without([node(3)]), 1).await;
+    cluster.end().await;
+}

@@ -263,6 +263,10 @@ impl Catalog {
         self.groups.contains_key(&group) || self.sources.contains_key(&group)
     }
 
+    pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.groups.keys().chain(self.sources.keys()).copied()
+    }
+
     pub fn has_node(&self, node: NodeId) -> bool {
         self.nodes.contains_key(&node)
     }

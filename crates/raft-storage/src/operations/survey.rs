@@ -218,6 +218,12 @@ impl Survey {
             || self.unseen_histories(id).next().is_some()
     }
 
+    /// Whether the catalog has a group that has not ended, and that no node which answers shows.
+    pub fn misses_a_group(&self) -> bool {
+        let is_unseen = |id| self.groups.get(&id).is_none_or(|it| it.membership.is_empty());
+        self.catalog.groups().any(|id| is_unseen(id) && !self.catalog.has_ended(id))
+    }
+
     /// Whether some keys of a group, or of one that was split from it, are in no group any more
     /// although no caller has deleted them.
     pub(super) fn misses_keys_of(&self, id: GroupId) -> bool {
