@@ -270,12 +270,14 @@ impl Operation {
             nodes.add(*node, &place.address, false);
         }
         let (mut reported, mut log_at) = (None, Instant::now());
+        let patient_until = log_at + self.host.inner.settings.operation_timeout;
         loop {
             self.host.check_running()?;
             let began = Instant::now();
             let survey = nodes.survey(&self.lost).await;
             self.host.catalog().learn(survey.twins());
-            let (silent, took) = (self.silent(&survey, &places)?, began.elapsed());
+            let (silent, took) =
+                (self.silent(&survey, &places, began < patient_until)?, began.elapsed());
             let plan = self.plan(&survey, &places, &silent).await?;
             let groups = if matches!(self.goal, Goal::Split(_) | Goal::Delete(..)) {
                 1
@@ -304,7 +306,7 @@ impl Operation {
                 && reported.is_none()
                 && !survey.members().contains(&node)
             {
-                tracing::warn!(%node, "the node is a member of no group, so nothing was changed");
+                tracing::warn!(%node, "no group that answers has the node, so nothing was changed");
             }
             if reported.as_ref() != Some(&progress) {
                 (self.report)(reported.insert(progress));
@@ -374,7 +376,12 @@ impl Operation {
     }
 
     /// The nodes whose answer is missing. Any of them may have a group that no other node shows.
-    fn silent(&self, survey: &Survey, places: &Places) -> Result<Vec<NodeId>, OperationError> {
+    fn silent(
+        &self,
+        survey: &Survey,
+        places: &Places,
+        is_patient: bool,
+    ) -> Result<Vec<NodeId>, OperationError> {
         let mut needed = survey.members();
         // A split and a deletion need only a majority of their group.
         let is_deletion = matches!(self.goal, Goal::Delete(..));
@@ -404,7 +411,10 @@ impl Operation {
         };
         needed.extend(catalog.nodes().map(|it| it.0).filter(|_| needs_all));
         needed.extend(places.keys().chain([&self.host.id()]));
-        if let Goal::Drain(node) = &self.goal {
+        // The drained node may be dead, or only slow and the only one with a group.
+        if let Goal::Drain(node) = &self.goal
+            && !(is_patient && needs_all)
+        {
             needed.remove(node);
         }
         let is_silent = |node: &NodeId| !survey.answers(*node) && !self.lost.contains(node);

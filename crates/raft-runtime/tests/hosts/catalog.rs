@@ -717,3 +717,14 @@ async fn operations_wait_for_the_nodes_of_a_group_that_no_other_node_shows() {
     await_silence(cluster[4].delete_group(apart).without([node(3)]), 1).await;
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_waits_for_a_silent_node_that_may_be_the_only_one_with_a_group() {
+    let (mut cluster, alone) = (Cluster::new(3, 1).await, GroupId::new(9));
+    in_time(cluster[1].add_groups([alone], nodes(&[3]))).await.unwrap();
+    cluster.write(3, 9, "9").await;
+    in_time(cluster[3].remove(ID)).await.unwrap();
+    cluster.stop(3).await;
+    await_silence(cluster[1].drain(node(3), nodes(&[1, 2])), 3).await;
+    cluster.end().await;
+}
