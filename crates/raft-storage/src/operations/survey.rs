@@ -274,10 +274,8 @@ impl Survey {
             self.is_partial() || sources.flat_map(Group::all).any(|(_, it)| it.is_unread);
         let is_in_doubt = is_partial && self.catalog.has_new_taker(id);
         let goes_on = |it: &GroupId| !self.catalog.has_ended(*it);
-        let is_unseen = |it: &GroupId| is_partial && self.unseen_histories(*it).count() > 0;
-        let may_be_away = |it| {
-            self.catalog.family(it).iter().any(|it| is_in_doubt && goes_on(it) || is_unseen(it))
-        };
+        let is_unseen = |it: &GroupId| goes_on(it) || self.unseen_histories(*it).count() > 0;
+        let may_be_away = |it| is_partial && self.catalog.family(it).iter().any(is_unseen);
         self.catalog.line_of(id).zip(self.catalog.line_of(id).skip(1)).any(|(new, old)| {
             let group = self.groups.get(&old).filter(|it| !it.membership.is_empty());
             let unseen = self.unseen_histories(old).filter(|_| is_in_doubt).map(Some);

@@ -236,8 +236,12 @@ impl Catalog {
             return Standing::Ended { keeps_copy };
         }
         let successors = self.replacements(group, true).filter(|it| it.old == history);
-        if let Some(it) = successors.max_by_key(|it| it.upto) {
-            return Standing::Replaced { by: it.by, has_more: last > it.upto };
+        let (seeing, blind): (Vec<_>, Vec<_>) = successors.partition(|it| last <= it.upto);
+        if let Some(it) = seeing.iter().chain(&blind).max_by_key(|it| it.upto) {
+            // Of two successors that did not know each other, either may be the one that goes on.
+            let knew = |a: &Replacement, b: &Replacement| self.leads_to(group, Some(a.by), b.by);
+            let is_told = |a: &&Replacement| seeing.iter().any(|b| knew(a, b) || knew(b, a));
+            return Standing::Replaced { by: it.by, has_more: !blind.iter().all(is_told) };
         }
         if self.is_revived(group, history) {
             return Standing::Revived;

@@ -277,6 +277,36 @@ fn a_restore_that_has_stopped_a_group_with_its_keys_is_a_conflict() {
 }
 
 #[test]
+fn entries_that_only_one_of_two_unrelated_successors_has_seen_are_in_doubt() {
+    let (mut catalog, last) = (Catalog::default(), EntryId::new(FIRST.term, Index::new(9)));
+    let [mut saw, begun] = restore(OLD, [10, 11], false, &[]);
+    if let Fact::Group(_, GroupFact::Replaces(it)) = &mut saw {
+        it.upto = last;
+    }
+    let has_more = |catalog: &Catalog| {
+        let standing = catalog.standing(OLD, Some(HistoryId::new(10)), last);
+        matches!(standing, Standing::Replaced { has_more: true, .. })
+    };
+    catalog.learn([saw, begun]);
+    assert!(!has_more(&catalog));
+    catalog.learn(restore(OLD, [10, 12], false, &[]));
+    assert!(has_more(&catalog));
+    catalog.learn(restore(OLD, [11, 12], false, &[]));
+    assert!(!has_more(&catalog));
+}
+
+#[test]
+fn a_group_of_another_history_with_the_same_keys_may_run_on_a_silent_node() {
+    let (mut survey, node) = (Survey::default(), NodeId::new(1).unwrap());
+    survey.catalog.learn([split_of(10), later_split(OLD, 11)]);
+    survey.catalog.learn(restore(OLD, [10, 11], true, &[]));
+    assert!(!survey.has_lost_keys(LATER));
+    let news = survey.catalog.news_of(node, Some("n1".into()));
+    survey.catalog.learn(news);
+    assert!(survey.has_lost_keys(LATER));
+}
+
+#[test]
 fn a_group_takes_no_backup_from_before_the_split_that_made_its_source() {
     let (mut survey, places) = (Survey::default(), Places::new());
     survey.catalog.learn([split_of(10), later_split(NEW, 20)]);
