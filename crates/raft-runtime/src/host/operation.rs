@@ -90,6 +90,7 @@ pub struct Operation {
     goal: Goal,
     nodes: Option<Vec<Node>>,
     lost: BTreeSet<NodeId>,
+    asked: Vec<Node>,
     moves_max: usize,
     keeps_copies: bool,
     keeps_parts: bool,
@@ -214,6 +215,7 @@ impl GroupHost {
             goal,
             nodes,
             lost,
+            asked: Vec::new(),
             moves_max: 32,
             keeps_copies: true,
             keeps_parts: false,
@@ -260,6 +262,13 @@ impl Operation {
         self
     }
 
+    /// Names nodes that have to answer, although this one may not have heard of them. A node that
+    /// has lost its disk, or was away for long, does not know where the other groups are.
+    pub fn asking(mut self, nodes: impl IntoIterator<Item = impl Into<Node>>) -> Self {
+        self.asked.extend(nodes.into_iter().map(Into::into));
+        self
+    }
+
     async fn run(mut self) -> Result<(), OperationError> {
         let places = self.places()?;
         let mut nodes = Introductions::new(&self.host);
@@ -268,6 +277,12 @@ impl Operation {
         }
         for (node, place) in &places {
             nodes.add(*node, &place.address, false);
+        }
+        if !self.asked.is_empty() {
+            let asked = checked_nodes(self.asked.iter().map(|it| (it.id, &it.place.address)))?;
+            for (node, address) in asked.into_iter().filter(|it| !self.lost.contains(&it.0)) {
+                nodes.add(node, address, false);
+            }
         }
         let (mut reported, mut log_at) = (None, Instant::now());
         let patient_until = log_at + self.host.inner.settings.operation_timeout;
@@ -411,6 +426,7 @@ impl Operation {
         };
         needed.extend(catalog.nodes().map(|it| it.0).filter(|_| needs_all));
         needed.extend(places.keys().chain([&self.host.id()]));
+        needed.extend(self.asked.iter().filter_map(|it| NodeId::new(it.id)));
         // The drained node may be dead, or only slow and the only one with a group.
         if let Goal::Drain(node) = &self.goal
             && !(is_patient && needs_all)

@@ -728,3 +728,18 @@ async fn a_drain_waits_for_a_silent_node_that_may_be_the_only_one_with_a_group()
     await_silence(cluster[1].drain(node(3), nodes(&[1, 2])), 3).await;
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_on_an_empty_node_checks_the_keys_of_the_nodes_that_it_is_told_to_ask() {
+    let (mut cluster, new) = (Cluster::new(1, 1).await, GroupId::new(9));
+    cluster.write(1, 1, "ab").await;
+    in_time(cluster[1].split(ID, new, "b")).await.unwrap();
+    cluster.start(2).await;
+    let restore = |word| cluster[2].restore_group(ID, nodes(&[2]), backup(word));
+    await_silence(restore("a").asking(nodes(&[3])), 3).await;
+    let refused = in_time(restore("ab").asking(nodes(&[1]))).await;
+    assert!(matches!(refused, Err(OperationError::Invalid(_))), "{refused:?}");
+    in_time(restore("x").asking(nodes(&[1]))).await.unwrap();
+    assert_eq!([cluster.read(2, 1).await, cluster.read(1, 9).await], ["x", "b"]);
+    cluster.end().await;
+}
