@@ -261,9 +261,11 @@ mod tests {
         });
         // The first seed restores a group twice after its end, and a learner hears only of the
         // first restore. In the second, a history that a restore has not seen returns during it.
-        let seeds = seeds.chain([4162, 99_300_733]);
+        // In the third, the part of a pending split is restored, and the restored group is lost.
+        let seeds = seeds.chain([4162, 99_300_733, 66_127_161]);
         let failures = seeds.filter_map(|seed| Some((seed, run(&Choices::random(seed)).err()?)));
-        let shortest = failures.take(5).min_by_key(|(_, text)| text.len());
-        assert_eq!(shortest, None);
+        let failures: BTreeMap<_, _> = failures.take(5).collect();
+        let shortest = failures.iter().min_by_key(|(_, text)| text.len());
+        assert_eq!(shortest, None, "these seeds fail: {:?}", failures.keys());
     }
 }

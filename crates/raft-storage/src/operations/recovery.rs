@@ -132,6 +132,10 @@ impl Planner<'_> {
         if self.survey.has_keys_of(new) || has_ended || is_disputed {
             return Some(Task::Conflict);
         }
+        // A replica that a lost history has replaced may have later entries than the part.
+        if !group.retired.is_empty() {
+            return None;
+        }
         stop_all(&group).or_else(|| Some(Task::Steps(vec![(source.leader?, Step::BeginFrom(old))])))
     }
 
