@@ -1,6 +1,7 @@
 //! What hosts of many groups decide, without I/O, so that the simulator can run it. It is no stable
 //! API.
 
+mod awaited;
 mod catalog;
 mod plan;
 mod recovery;
@@ -9,6 +10,7 @@ mod split;
 mod step;
 mod survey;
 
+pub use self::awaited::Aim;
 pub use self::catalog::{Catalog, Fact, GroupFact, Replacement, SplitFact, Standing};
 pub use self::plan::{Place, Places, Plan, Planner, Task};
 pub use self::recovery::resume_all;

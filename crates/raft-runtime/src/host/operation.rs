@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use raft_core::{GroupId, HistoryId, NodeId, StateMachine};
 use raft_storage::Applier;
-use raft_storage::operations::{Cut, Place, Places, Plan, Planner, Step, Survey, Task};
+use raft_storage::operations::{Aim, Cut, Place, Places, Plan, Planner, Step, Survey, Task};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -390,52 +390,27 @@ impl Operation {
         Err(OperationError::Invalid(fault))
     }
 
-    /// The nodes whose answer is missing. Any of them may have a group that no other node shows.
+    /// The nodes that the operation waits for.
     fn silent(
         &self,
         survey: &Survey,
         places: &Places,
         is_patient: bool,
     ) -> Result<Vec<NodeId>, OperationError> {
-        let mut needed = survey.members();
-        // A split and a deletion need only a majority of their group.
-        let is_deletion = matches!(self.goal, Goal::Delete(..));
-        if is_deletion
-            || matches!(&self.goal, Goal::Split(cut) if survey.groups.contains_key(&cut.old))
-        {
-            needed.clear();
-        }
-        // A group may have moved to nodes that no replica at hand names.
-        let catalog = &survey.catalog;
-        let needs_all = match self.goal {
-            Goal::Restore(id, Backup::Unwritten(_)) => {
-                !catalog.splits(id).is_empty()
-                    || catalog.source_of(id).is_some()
-                    || survey.may_run_elsewhere(id)
-            }
-            Goal::Delete(id, None) if survey.groups.contains_key(&id) => {
-                survey.may_run_elsewhere(id)
-            }
-            // Other nodes may have restored a group that has ended.
-            Goal::Delete(id, None) => catalog.has_ended(id),
-            Goal::Recover => {
-                survey.misses_a_group() || Planner::new(survey, places).would_replace()
-            }
-            Goal::Drain(_) | Goal::Readmit(_) | Goal::UpdateAddress(..) => survey.misses_a_group(),
-            Goal::Rebalance(_) | Goal::Restore(..) | Goal::Split(_) | Goal::Delete(..) => false,
+        let aim = match self.goal {
+            Goal::Restore(id, Backup::Unwritten(_)) => Aim::Restore(id),
+            Goal::Delete(id, None) => Aim::End(id),
+            Goal::Delete(..) => Aim::Discard,
+            Goal::Split(Cut { old, .. }) => Aim::Split(old),
+            Goal::Recover => Aim::Recover,
+            Goal::Drain(node) => Aim::Drain { node, is_patient },
+            Goal::Readmit(_) | Goal::UpdateAddress(..) => Aim::ChangeNode,
+            Goal::Rebalance(_) | Goal::Restore(..) => Aim::Move,
         };
-        needed.extend(catalog.nodes().map(|it| it.0).filter(|_| needs_all));
-        needed.extend(places.keys().chain([&self.host.id()]));
-        needed.extend(self.asked.iter().filter_map(|it| NodeId::new(it.id)));
-        // The drained node may be dead, or only slow and the only one with a group.
-        if let Goal::Drain(node) = &self.goal
-            && !(is_patient && needs_all)
-        {
-            needed.remove(node);
-        }
-        let is_silent = |node: &NodeId| !survey.answers(*node) && !self.lost.contains(node);
-        let silent: Vec<NodeId> = needed.into_iter().filter(is_silent).collect();
-        let needs_group = !is_deletion && !matches!(self.goal, Goal::Restore(..));
+        let given = self.asked.iter().filter_map(|it| NodeId::new(it.id)).chain([self.host.id()]);
+        let awaited = Planner::new(survey, places).awaited(aim, given);
+        let silent: Vec<NodeId> = awaited.difference(&self.lost).copied().collect();
+        let needs_group = !matches!(self.goal, Goal::Delete(..) | Goal::Restore(..));
         if survey.groups.is_empty() && silent.is_empty() && needs_group {
             let fault = "neither this node nor a given one has a group: call a node that has one";
             return Err(OperationError::Invalid(fault.into()));

@@ -187,7 +187,8 @@ impl World {
         // A fact that only one disk has is lost with it, and so is what it would have prevented.
         let is_elsewhere =
             |fact: Fact| self.nodes.iter().any(|(other, it)| *other != id && it.saved.knows(&fact));
-        let may_lose_disk = self.nodes[&id].catalog.facts().all(is_elsewhere);
+        let of_groups = self.nodes[&id].catalog.facts().filter(|it| matches!(it, Fact::Group(..)));
+        let may_lose_disk = of_groups.into_iter().all(is_elsewhere);
         let (disk, node) = (Incarnation::new(self.next().into()), self.node(id));
         let text = match kind {
             0 | 1 => {

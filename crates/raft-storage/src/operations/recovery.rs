@@ -40,7 +40,7 @@ impl Planner<'_> {
     }
 
     /// Whether a recovery would begin another history, for which it has to hear all known nodes.
-    pub fn would_replace(&self) -> bool {
+    pub(super) fn would_replace(&self) -> bool {
         let begins = |it: &(NodeId, Step)| {
             matches!(it.1, Step::Stop | Step::Survive(_) | Step::BeginFrom(_))
         };

@@ -208,7 +208,7 @@ impl Survey {
     }
 
     /// Whether the catalog tells of a group that may run on nodes which no replica at hand names.
-    pub fn may_run_elsewhere(&self, id: GroupId) -> bool {
+    pub(super) fn may_run_elsewhere(&self, id: GroupId) -> bool {
         let is_at_hand = |it: &Group| {
             let has_data = |node| it.replicas.get(&node).is_some_and(|it| it.last != EntryId::ZERO);
             !it.membership.is_empty() && it.membership.has_quorum(has_data)
@@ -219,7 +219,7 @@ impl Survey {
     }
 
     /// Whether the catalog has a group that has not ended, and that no node which answers shows.
-    pub fn misses_a_group(&self) -> bool {
+    pub(super) fn misses_a_group(&self) -> bool {
         let is_unseen = |id| self.groups.get(&id).is_none_or(|it| it.membership.is_empty());
         self.catalog.groups().any(|id| is_unseen(id) && !self.catalog.has_ended(id))
     }

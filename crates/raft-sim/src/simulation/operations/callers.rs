@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raft_core::{GroupId, HistoryId, Incarnation, NodeId};
 use raft_storage::operations::{
-    BeforeRestore, Cut, Fact, Group, GroupFact, Place, Places, Plan, Planner, Replica, SplitPlan,
-    Step, Survey, Task, resume_all,
+    Aim, BeforeRestore, Beginning, Cut, Fact, Group, GroupFact, Place, Places, Plan, Planner,
+    Replica, SplitPlan, Step, Survey, Task, resume_all,
 };
 
 use super::{KEYS, SITE, Shard, World};
@@ -18,12 +18,28 @@ pub(super) enum Goal {
     Drain(NodeId),
     Split(Cut),
     Restore(GroupId, Shard),
+    /// The node writes the backup, which takes long.
+    Writes(GroupId, Shard, Box<Beginning>),
     Restored(GroupId, HistoryId),
     NotRestored(GroupId),
     Delete(GroupId),
     Deleted(GroupId, Vec<HistoryId>),
     /// One member leaves after the other.
     Remove(GroupId),
+}
+
+impl Goal {
+    const fn aim(&self, is_patient: bool) -> Aim {
+        match *self {
+            Self::Recover => Aim::Recover,
+            Self::Drain(node) => Aim::Drain { node, is_patient },
+            Self::Split(Cut { old, .. }) => Aim::Split(old),
+            Self::Restore(id, _) => Aim::Restore(id),
+            Self::Delete(id) => Aim::End(id),
+            Self::Deleted(..) | Self::Remove(_) => Aim::Discard,
+            Self::Writes(..) | Self::Restored(..) | Self::NotRestored(_) => Aim::Move,
+        }
+    }
 }
 
 pub(super) struct Caller {
@@ -77,7 +93,9 @@ impl World {
         };
         let node = if matches!(goal, Goal::Remove(_)) { holder } else { node };
         let reached = self.reached_by(node);
-        let lost = self.nodes.keys().copied().filter(|it| !reached.contains(it)).collect();
+        // An operator may not know that nodes are away.
+        let knows = !self.choices.chance(SITE, 150_000);
+        let lost = self.nodes.keys().copied().filter(|it| knows && !reached.contains(it)).collect();
         let text = format!("{goal:?}");
         self.story.push(format!(
             "{node}: {} without {lost:?}",
@@ -95,6 +113,13 @@ impl World {
     pub(super) fn advance(&mut self, caller: &mut Caller) -> Result<Option<Vec<GroupId>>, String> {
         if let Goal::Remove(id) = caller.goal {
             return Ok(self.remove(caller.node, id)?.then(Vec::new));
+        }
+        if let Goal::Writes(id, shard, beginning) = caller.goal.clone() {
+            if !self.choices.chance(SITE, 800_000) {
+                let begun = self.begin(caller.node, id, &beginning, (None, shard))?;
+                caller.goal = begun.map_or(Goal::NotRestored(id), |it| Goal::Restored(id, it));
+            }
+            return Ok(None);
         }
         if let Some((node, id, step)) = caller.steps.pop() {
             if self.reaches(caller.node, node) {
@@ -123,9 +148,10 @@ impl World {
         let (disks, groups) =
             (std::mem::take(&mut caller.disks), std::mem::take(&mut caller.groups));
         let survey = Survey::new(disks, groups, self.nodes[&caller.node].catalog.clone());
-        let is_silent = |it: &NodeId| !survey.answers(*it) && !caller.lost.contains(it);
-        if !survey.members().iter().chain(caller.places.keys()).any(is_silent) {
+        let aim = caller.goal.aim(caller.rounds > ROUNDS_MAX / 2);
+        if Planner::new(&survey, &caller.places).awaited(aim, []).is_subset(&caller.lost) {
             caller.plan = self.plan(caller, &survey)?;
+            self.check_survivors(caller, &survey)?;
             if caller.plan.values().all(|it| matches!(it, Task::Conflict | Task::NoPlace)) {
                 return Ok(Some(caller.plan.keys().copied().collect()));
             }
@@ -143,12 +169,28 @@ impl World {
         Ok((caller.rounds == 0).then(Vec::new))
     }
 
+    /// A recovery may lose only what the nodes have that its caller has named as lost.
+    fn check_survivors(&self, caller: &Caller, survey: &Survey) -> Result<(), String> {
+        let survives = |id| {
+            matches!(caller.plan.get(&id), Some(Task::Steps(steps))
+                if steps.iter().any(|it| matches!(it.1, Step::Survive(_))))
+        };
+        let is_passed_over = |node| {
+            survey.catalog.has_node(node) && !survey.answers(node) && !caller.lost.contains(&node)
+        };
+        let passed_over = self.replicas().find(|it| survives(it.1) && is_passed_over(it.0));
+        passed_over.map_or(Ok(()), |(node, id, _)| {
+            Err(format!("{} recovers group {id} without the replica on {node}", caller.node))
+        })
+    }
+
     fn plan(&mut self, caller: &mut Caller, survey: &Survey) -> Result<Plan, String> {
         let planner = Planner::new(survey, &caller.places);
         let waits = || Some(Task::Waits(String::new()));
         let histories = |id| {
             survey.groups.get(&id).into_iter().flat_map(Group::all).filter_map(|it| it.1.history())
         };
+        let is_silent = |it| !survey.answers(it) && !caller.lost.contains(&it);
         let (id, task) = match caller.goal.clone() {
             Goal::Recover => return Ok(planner.complete(planner.recover())),
             Goal::Drain(node) => return Ok(planner.complete(planner.drain(node))),
@@ -167,16 +209,14 @@ impl World {
                     caller.goal = Goal::NotRestored(id);
                     if beginning.compare_parts(&splits, |it| shard.has_inside(it.at[0])).is_ok() {
                         self.condemned.extend(histories(id));
-                        let begun = self.begin(caller.node, id, &beginning, (None, shard))?;
-                        caller.goal =
-                            begun.map_or(Goal::NotRestored(id), |it| Goal::Restored(id, it));
+                        caller.goal = Goal::Writes(id, shard, Box::new(beginning));
                     }
                     (id, waits())
                 }
             },
             Goal::Restored(id, history) => (id, planner.after_restore(id, history)),
             Goal::NotRestored(id) => (id, survey.groups.get(&id).and_then(resume_all)),
-            Goal::Delete(id) => match planner.endings(id, |_| false) {
+            Goal::Delete(id) => match planner.endings(id, is_silent) {
                 Err(task) => (id, Some(task)),
                 Ok(facts) => {
                     let disk = self.nodes[&caller.node].disk;
@@ -196,7 +236,7 @@ impl World {
                 }
             },
             Goal::Deleted(id, seen) => (id, planner.delete(id, &seen)),
-            Goal::Remove(id) => (id, None),
+            Goal::Remove(id) | Goal::Writes(id, ..) => (id, None),
         };
         Ok(task.map(|task| (id, task)).into_iter().collect())
     }

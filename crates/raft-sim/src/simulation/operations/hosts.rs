@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use raft_core::{Change, EntryId, GroupId, HistoryId, Member, Membership, NodeId, Peer};
 use raft_storage::FIRST;
 use raft_storage::operations::{
@@ -35,6 +36,9 @@ impl World {
             it.catalog.learn([proof]);
             it.saved = it.catalog.clone();
         }
+        let peer = |node: &NodeId| it.catalog.news_of(*node, Some(Bytes::new()));
+        let peers: Vec<_> = replica.membership.members().keys().filter_map(peer).collect();
+        it.catalog.learn(peers);
         it.known.insert(id);
         it.replicas.insert(id, replica);
         self.retire(node);
@@ -145,7 +149,7 @@ impl World {
                     self.discard(node, id, Some(step.kept))?;
                 }
             }
-            (Step::BeginFrom(old), None) => self.begin_from(node, *old, id)?,
+            (Step::BeginFrom(old), _) => self.begin_from(node, *old, id)?,
             _ => {}
         }
         Ok(())
@@ -213,6 +217,7 @@ impl World {
         let used = own.map_or(EntryId::ZERO, |it| it.last);
         let membership = beginning.membership(Peer { node, incarnation: it.disk }, used, random);
         let is_free = own.is_none_or(|it| !it.runs() && beginning.knows(it.history()));
+        let is_free = is_free && beginning.overtaken_by(id, &it.catalog).is_none();
         let Some(membership) = membership.filter(|_| is_free) else { return Ok(None) };
         self.record(node, beginning.facts(id, history))?;
         // The node may crash before the write.
