@@ -1,6 +1,5 @@
 //! SQLite as a `Database`. A command is a statement with parameters, and its answer has the rows.
-use std::io::{Read as _, Write as _};
-use std::path::PathBuf;
+use std::{io::Read as _, io::Write as _, path::PathBuf};
 
 use raft_runtime::database::Database;
 use raft_runtime::port::{Bytes, Checksum, FatalError};
@@ -12,8 +11,8 @@ use crate::statements::{Answer, Statement, admit, execute, texts};
 
 type Result<T> = std::result::Result<T, FatalError>;
 
-const PUT_RECORD: &str = "REPLACE INTO raft_records VALUES (?, ?)";
-const DELETE_RECORD: &str = "DELETE FROM raft_records WHERE key = ? AND ? IS NULL";
+const PUT: &str = "REPLACE INTO raft_records VALUES (?, ?)";
+const DELETE: &str = "DELETE FROM raft_records WHERE key = ? AND ? IS NULL";
 const TABLES: &str = "SELECT format('SELECT * FROM \"%w\" NOT INDEXED', name) FROM sqlite_schema \
     WHERE type = 'table' AND name != 'raft_records' \
     UNION SELECT 'SELECT sql FROM sqlite_schema ORDER BY name' ORDER BY 1";
@@ -59,9 +58,8 @@ impl Database for Sqlite {
     }
     fn commit(&mut self, records: &[(u64, Option<Bytes>)], _sync: bool) -> Result<()> {
         let db = self.transaction()?;
-        for (key, value) in records {
-            let sql = if value.is_some() { PUT_RECORD } else { DELETE_RECORD };
-            db.prepare_cached(sql)?.execute((key, value.as_deref()))?;
+        for (key, value) in records.iter().map(|it| (it.0, it.1.as_deref())) {
+            db.prepare_cached(value.map_or(DELETE, |_| PUT))?.execute((key, value))?;
         }
         // An import is one transaction here, so no commit has to be synced before another.
         Ok(db.execute_batch("COMMIT")?)
@@ -69,7 +67,7 @@ impl Database for Sqlite {
     fn view(&self) -> Result<Connection> {
         let db = Connection::open(&self.1)?;
         db.execute_batch("PRAGMA query_only = 1; BEGIN")?;
-        let at = |db: &Connection| db.query_row(POSITION, [], |row| row.get::<_, String>(0));
+        let at = |db: &Connection| db.query_row(POSITION, [], texts);
         let is_same = at(&db)? == at(&self.0)?;
         is_same.then_some(db).ok_or_else(|| FatalError::new("the file was exchanged: move it away"))
     }

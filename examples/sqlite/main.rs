@@ -5,26 +5,25 @@ mod statements;
 #[cfg(test)]
 mod tests;
 
-use raft_runtime::{Consistency, FileStorage, Loopback, Raft, RaftConfig};
+use raft_runtime::{Consistency::Linearizable, FileStorage, Loopback, Raft, RaftConfig};
+
+use crate::{database::Sqlite, statements::texts};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (network, mut nodes) = (Loopback::network(), Vec::new());
     for (id, peers) in [(1, vec![2, 3]), (2, vec![1, 3]), (3, vec![1, 2])] {
-        let node = Raft::builder(RaftConfig::new(id, peers))
-            .storage(FileStorage::open(format!("sqlite-{id}"))?)
-            .transport(network.join())
-            .replicate_database(move || database::Sqlite::open(format!("{id}.sqlite").into()))?;
-        nodes.push(node);
+        let open = move || Sqlite::open(format!("{id}.sqlite").into());
+        let log = FileStorage::open(format!("sqlite-{id}"))?;
+        let node = Raft::builder(RaftConfig::new(id, peers)).storage(log).transport(network.join());
+        nodes.push(node.replicate_database(open)?);
     }
     let create = "CREATE TABLE IF NOT EXISTS runs (number INTEGER PRIMARY KEY, name TEXT)";
     nodes[0].propose((create.into(), vec![])).await??;
     let insert = "INSERT INTO runs (name) VALUES (?) RETURNING number";
     println!("added {}", nodes[1].propose((insert.into(), vec!["Ada".into()])).await??[0][0]);
-    let count = nodes[2].read(Consistency::Linearizable, |db| {
-        db.query_row("SELECT count(*) FROM runs", [], |row| row.get::<_, u64>(0))
-    });
-    println!("this is run {}", count.await??);
+    let count = |db: rusqlite::Connection| db.query_row("SELECT count(*) FROM runs", [], texts);
+    println!("this is run {}", nodes[2].read(Linearizable, count).await??[0]);
     for node in nodes {
         node.raft().shutdown().await;
     }

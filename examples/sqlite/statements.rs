@@ -1,7 +1,7 @@
 //! The statements that all nodes can run alike.
 use raft_runtime::FatalError;
 use rusqlite::ErrorCode::{ConstraintViolation, TooBig, TypeMismatch, Unknown};
-use rusqlite::{Connection, Error, Row, ToSql, params_from_iter, types::ValueRef};
+use rusqlite::{Connection, Error, Row, ToSql, ffi, params_from_iter, types::ValueRef};
 use serde_json::Value as Json;
 
 /// SQL, and its parameters.
@@ -17,7 +17,8 @@ const REFUSED: &str = "analyze autoincrement changes current_date current_time c
     virtual";
 
 /// SQLite numbers columns with equal names, and at random after the fourth.
-const RANDOM: &str = "SELECT 1 FROM sqlite_schema WHERE sql LIKE '%:3\"%:4\"%'";
+const RANDOM: &str = "SELECT 1 FROM sqlite_schema s, pragma_table_info(s.name) c \
+    WHERE s.type = 'table' AND s.sql LIKE '%:3\"%:4\"%' AND c.name LIKE '%:4'";
 
 fn check_words(sql: &str) -> Result<(), String> {
     let sql = sql.to_lowercase();
@@ -35,7 +36,7 @@ pub(crate) fn admit(copy: &Connection) -> Result<(), FatalError> {
     check_words(&ask(schema)?).map_err(FatalError::new)?;
     let damage = ask("PRAGMA integrity_check(1)")?;
     if damage != "ok" {
-        return Err(FatalError::new(format!("{damage}: move the database away, or mend the row")));
+        return Err(FatalError::new(format!("{damage}: move the database away, or REINDEX")));
     } else if ask("PRAGMA encoding")? != "UTF-8" || ask("PRAGMA page_size")? != "4096" {
         return Err(FatalError::new("convert the backup to UTF-8 and a page_size of 4096"));
     }
@@ -55,7 +56,8 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
     if parameters.is_empty() || is_schema {
         db.flush_prepared_statement_cache(); // Whether a cached one writes may be outdated.
     }
-    let rows = db.prepare_cached(sql).and_then(|mut statement| {
+    let run = || {
+        let mut statement = db.prepare_cached(sql)?;
         // Such a statement is empty, or one like COMMIT and ATTACH.
         if statement.readonly() && statement.column_count() == 0 && !is_schema {
             return Ok(Err("a replicated statement has to write or to return rows".to_owned()));
@@ -64,10 +66,15 @@ pub(crate) fn execute(db: &Connection, (sql, parameters): &Statement) -> rusqlit
         let rows = statement.query_map(parameters, texts)?.collect::<Result<_, _>>()?;
         let is_random = sql.to_lowercase().contains("create") && db.prepare(RANDOM)?.exists([])?;
         Ok(if is_random { Err("give the columns distinct names".to_owned()) } else { Ok(rows) })
-    });
-    let code = rows.as_ref().err().and_then(Error::sqlite_error_code);
-    let of_all = matches!(code, None | Some(ConstraintViolation | TooBig | TypeMismatch | Unknown));
-    if of_all { Ok(rows.unwrap_or_else(|error| Err(error.to_string()))) } else { rows }
+    };
+    // SQLite itself writes wrong entries into some indexes of computed values, on all nodes alike.
+    let stale = |it: &Error| it.sqlite_error() == Some(&ffi::Error::new(ffi::SQLITE_CORRUPT_INDEX));
+    let again = || db.execute_batch("ROLLBACK TO s; REINDEX").and_then(|()| run());
+    run().or_else(|it| if stale(&it) { again() } else { Err(it) }).or_else(|it| {
+        let code = it.sqlite_error_code().filter(|_| !stale(&it)).unwrap_or(Unknown);
+        let of_all = matches!(code, ConstraintViolation | TooBig | TypeMismatch | Unknown);
+        if of_all { Ok(Err(it.to_string())) } else { Err(it) }
+    })
 }
 
 fn parameter(json: &Json) -> Box<dyn ToSql + '_> {

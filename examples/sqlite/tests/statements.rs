@@ -69,3 +69,23 @@ fn a_statement_that_fails_half_way_changes_nothing() {
     run("UPDATE t SET n = n * 1.5").unwrap_err();
     assert_eq!(run("SELECT n FROM t").unwrap(), [["100"], ["101"]]);
 }
+
+#[test]
+fn an_index_that_sqlite_itself_has_written_wrongly_stops_no_node() {
+    let rounded = "CREATE TABLE t (a); INSERT INTO t VALUES (1); \
+        ALTER TABLE t ADD e REAL DEFAULT 9223372036854775807; CREATE INDEX i ON t (e); \
+        UPDATE t SET a = 2";
+    let json = "CREATE TABLE t (a, g AS (json_array(a))); CREATE INDEX i ON t (g); \
+        INSERT INTO t VALUES (json('[1]'))";
+    for script in [rounded, json] {
+        let mut run = empty_database();
+        script.split(';').for_each(|sql| drop(run(sql).unwrap()));
+        assert_eq!(run("DELETE FROM t WHERE a NOT NULL RETURNING 1").unwrap(), [["1"]]);
+    }
+}
+
+#[test]
+fn a_default_that_looks_like_numbered_columns_refuses_nothing() {
+    let mut run = empty_database();
+    run("CREATE TABLE t (ratios DEFAULT '[\"4:3\", \"5:4\"]')").unwrap();
+}
