@@ -94,9 +94,8 @@ pub struct Replacement {
 impl Replacement {
     fn may_have_part(&self, split: &SplitFact) -> bool {
         let known = self.parts.iter().find(|(new, _)| *new == split.new);
-        let is_old = split.history == self.old
-            || split.is_of_first && self.old == Some(FIRST_HISTORY)
-            || split.history.is_some_and(|it| self.outlasts.contains(&it));
+        let is_old =
+            split.is_of(self.old) || split.history.is_some_and(|it| self.outlasts.contains(&it));
         let is_missed = split.id > self.upto || split.id.index > self.last_split;
         known.map_or(is_old && (!self.continues || is_missed), |it| it.1)
     }
@@ -112,6 +111,13 @@ pub struct SplitFact {
     pub new: GroupId,
     pub new_history: HistoryId,
     pub at: Bytes,
+}
+
+impl SplitFact {
+    /// Whether this history has made it. A replica without one has the beginning of the first.
+    fn is_of(&self, history: Option<HistoryId>) -> bool {
+        self.history == history || self.is_of_first && history.is_none_or(|it| it == FIRST_HISTORY)
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -328,7 +334,7 @@ impl Catalog {
         history: Option<HistoryId>,
         last: EntryId,
     ) -> impl Iterator<Item = &SplitFact> {
-        self.splits(group).into_iter().filter(move |it| it.history == history && it.id > last)
+        self.splits(group).into_iter().filter(move |it| it.is_of(history) && it.id > last)
     }
 }
 

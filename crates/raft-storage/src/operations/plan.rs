@@ -75,6 +75,12 @@ impl<'a> Planner<'a> {
         let gone: BTreeSet<_> = sources.filter(|id| !self.survey.groups.contains_key(id)).collect();
         let gone = gone.into_iter().filter(|id| self.survey.is_in_conflict(*id));
         plan.extend(gone.map(|id| (id, Task::Conflict)));
+        // The groups that have the same keys are those of which one has to go.
+        let disputed = plan.iter().filter(|it| *it.1 == Task::Conflict).map(|it| *it.0);
+        let twice = |old| self.survey.split_twice(old, |it| self.survey.has_keys_of(it));
+        let parts: Vec<_> = disputed.flat_map(twice).collect();
+        let parts = parts.into_iter().filter(|id| self.survey.groups.contains_key(id));
+        plan.extend(parts.map(|id| (id, Task::Conflict)));
         // A group that waits for the other side of a split would wait for that person for ever.
         while let Some(id) = self.waiting_for_conflict(&plan) {
             plan.insert(id, Task::Conflict);

@@ -11,8 +11,8 @@ use super::catalog::FIRST_HISTORY;
 use super::plan::unsettled;
 use super::recovery::{highest, is_in_doubt, resume, stop_all};
 use super::{
-    ALL, Catalog, Fact, GroupFact, Place, Planner, Replacement, Replica, SplitFact, Standing,
-    Survive, Task,
+    ALL, Catalog, Fact, Group, GroupFact, Place, Planner, Replacement, Replica, SplitFact,
+    Standing, Survive, Task,
 };
 use crate::{FIRST, Split};
 
@@ -299,13 +299,23 @@ impl Planner<'_> {
         id: GroupId,
         is_silent: impl Fn(NodeId) -> bool,
     ) -> Result<Vec<Fact>, Task> {
-        let Some(group) = self.survey.groups.get(&id) else { return Ok(Vec::new()) };
+        let (catalog, unshown) = (&self.survey.catalog, Group::default());
+        let group = match self.survey.groups.get(&id) {
+            Some(group) => group,
+            // Restores take the keys of a lost part for taken, until its group has ended.
+            None if catalog.source_of(id).is_some() && !catalog.has_ended(id) => &unshown,
+            None => return Ok(Vec::new()),
+        };
         if let Some(new) = group.splits_to.or_else(|| self.survey.source_of(id).map(|_| id)) {
             return Err(Task::Waits(format!("the split to group {new} has not ended")));
         }
         // A quorum that does not hear of the end would go on.
-        let unseen: Vec<_> = self.survey.unseen_histories(id).map(Some).collect();
-        let mut nodes = self.survey.catalog.nodes();
+        let mut unseen: Vec<_> = self.survey.unseen_histories(id).map(Some).collect();
+        if unseen.is_empty() && !self.survey.groups.contains_key(&id) {
+            let splits = catalog.source_of(id).into_iter().flat_map(|old| catalog.splits(old));
+            unseen.extend(splits.filter(|it| it.new == id).map(|it| Some(it.new_history)));
+        }
+        let mut nodes = catalog.nodes();
         if !group.membership.is_empty() && group.membership.has_quorum(&is_silent)
             || !unseen.is_empty() && nodes.any(|it| is_silent(it.0))
         {
@@ -330,7 +340,7 @@ impl Planner<'_> {
         // An end at `ALL` disowns all other histories, so those beside a current or a deleted one
         // end below it.
         let is_current = |history| group.replicas.values().any(|it| it.history() == history);
-        let was_deleted = self.survey.catalog.ends(id).any(|it| it.1.index == ALL);
+        let was_deleted = catalog.ends(id).any(|it| it.1.index == ALL);
         let is_left = |history| group.retired.values().any(|it| it.0.history() == history);
         let ended = |history| {
             let has_other = group.history().is_some() || was_deleted && is_left(history);

@@ -253,7 +253,11 @@ impl Survey {
 
     /// The groups that two histories of this one have split off with the same keys. Those may have
     /// ended since.
-    fn split_twice(&self, id: GroupId, has_keys: impl Fn(GroupId) -> bool) -> Vec<GroupId> {
+    pub(super) fn split_twice(
+        &self,
+        id: GroupId,
+        has_keys: impl Fn(GroupId) -> bool,
+    ) -> Vec<GroupId> {
         let mut splits = self.catalog.splits(id);
         splits.retain(|it| has_keys(it.new));
         let histories: BTreeSet<_> = splits.iter().map(|it| it.history).collect();

@@ -226,7 +226,9 @@ impl World {
                         };
                         // The caller knows a history from a replica, or from its catalog.
                         let is_begun = |it| survey.catalog.of(id).contains(&GroupFact::Begun(it));
-                        history.filter(|it| is_begun(*it))
+                        let source = survey.catalog.source_of(id).into_iter();
+                        let mut splits = source.flat_map(|old| survey.catalog.splits(old));
+                        history.filter(|it| is_begun(*it) || splits.any(|s| s.new_history == *it))
                     }));
                     self.condemned.extend(histories(id));
                     self.ended.extend(histories(id).map(|it| (it, disk)));

@@ -159,11 +159,18 @@ impl Catalog {
         if !is_first_history(membership) || standing != Standing::Current {
             return standing;
         }
-        // No operation has seen the entries of this replica, so it stops and stays.
+        // No operation has seen the entries of this replica, so it stops and stays. One may have
+        // seen a replica from before the history was recorded.
+        let is_blind = |it: &&Replacement| it.old.is_none_or(|it| it == FIRST_HISTORY);
+        let blind = self.replacements(group, true).filter(is_blind).map(|it| it.by).min();
         match self.standing(group, Some(FIRST_HISTORY), EntryId::ZERO) {
-            Standing::Replaced { by, .. } => Standing::Replaced { by, has_more: true },
             Standing::Ended { .. } => Standing::Revived,
-            Standing::Current | Standing::Orphan { .. } | Standing::Revived => Standing::Current,
+            Standing::Current
+            | Standing::Replaced { .. }
+            | Standing::Orphan { .. }
+            | Standing::Revived => {
+                blind.map_or(Standing::Current, |by| Standing::Replaced { by, has_more: true })
+            }
         }
     }
 
@@ -226,16 +233,22 @@ impl Catalog {
     }
 
     pub fn standing(&self, group: GroupId, history: Option<HistoryId>, last: EntryId) -> Standing {
+        // A replica without a history may have missed the entry that recorded the first one.
+        let is_first = |it| !self.of(group).contains(&GroupFact::Begun(it));
+        let is_own = |named: Option<HistoryId>| {
+            named == history
+                || history.is_none() && last != EntryId::ZERO && named.is_some_and(is_first)
+        };
         let ends = self.of(group).iter().filter_map(|it| {
             let GroupFact::Ended { history: ended, upto, keeps_copy } = it else { return None };
             // A first member may never have got an entry.
-            let is_meant = *ended == history || history.is_none() && last == EntryId::ZERO;
+            let is_meant = is_own(*ended) || history.is_none() && last == EntryId::ZERO;
             (is_meant && last <= *upto).then_some(*keeps_copy)
         });
         if let Some(keeps_copy) = ends.min() {
             return Standing::Ended { keeps_copy };
         }
-        let successors = self.replacements(group, true).filter(|it| it.old == history);
+        let successors = self.replacements(group, true).filter(|it| is_own(it.old));
         let (seeing, blind): (Vec<_>, Vec<_>) = successors.partition(|it| last <= it.upto);
         if let Some(it) = seeing.iter().chain(&blind).max_by_key(|it| it.upto) {
             // Of two successors that did not know each other, either may be the one that goes on.

@@ -314,3 +314,54 @@ fn a_group_takes_no_backup_from_before_the_split_that_made_its_source() {
     let BeforeRestore::Begins(mut beginning, splits) = planned else { panic!("{planned:?}") };
     assert_eq!(beginning.compare_parts(&splits, |it| it.new == NEW), Err(NEW));
 }
+
+/// The members of a replica that has missed the entry which recorded its history.
+fn without_history() -> Membership {
+    let member = Member { address: Bytes::new(), incarnation: None };
+    Membership::bootstrap([(NodeId::new(1).unwrap(), member)].into()).brought_by(FIRST)
+}
+
+#[test]
+fn a_replica_without_a_history_is_replaced_and_deleted_with_the_first_one() {
+    let standing = |facts: Vec<Fact>, last| {
+        let mut catalog = Catalog::default();
+        catalog.learn(facts);
+        catalog.standing_of(OLD, &without_history(), last)
+    };
+    let (restored, by) = (blind_restore([10, 11], &[]), HistoryId::new(11));
+    assert_eq!(standing(restored.to_vec(), FIRST), Standing::Replaced { by, has_more: false });
+    assert_eq!(standing(vec![deletion(10)], FIRST), Standing::Ended { keeps_copy: true });
+    let unseen = blind_restore([0, 11], &[]).into_iter().chain(blind_restore([11, 12], &[]));
+    let later = EntryId::new(FIRST.term, FIRST.index.next());
+    let standing = standing(unseen.chain([deletion(12)]).collect(), later);
+    assert_eq!(standing, Standing::Replaced { by, has_more: true });
+}
+
+#[test]
+fn a_survivor_without_a_history_has_missed_the_splits_of_the_first_one_and_stops_its_replicas() {
+    let Fact::Group(_, GroupFact::Split(split)) = later_split(OLD, 10) else { panic!("a split") };
+    let split = GroupFact::Split(SplitFact { is_of_first: true, ..*split }.into());
+    let (mut catalog, by) = (Catalog::default(), HistoryId::new(11));
+    let step = Survive { last: FIRST, above: FIRST, cuts: Vec::new(), keeps_copy: true };
+    let own = (OLD, NodeId::new(1).unwrap());
+    let beginning = Beginning::of_survivor(own, (&without_history(), None), &step, &catalog);
+    catalog.learn([Fact::Group(OLD, split)]);
+    assert_eq!(catalog.missed_splits(OLD, None, FIRST).count(), 1);
+    catalog.learn(beginning.facts(OLD, by).chain([Fact::Group(OLD, GroupFact::Begun(by))]));
+    let part = catalog.standing(LATER, Some(HistoryId::new(20)), FIRST);
+    assert_eq!(part, Standing::Orphan { old: OLD });
+    let first = without_history().restored_from(HistoryId::new(10), FIRST);
+    assert_eq!(catalog.standing_of(OLD, &first, FIRST), Standing::Replaced { by, has_more: true });
+}
+
+#[test]
+fn a_part_that_no_node_shows_can_be_deleted_once_all_others_have_answered() {
+    let (mut catalog, node) = (Catalog::default(), NodeId::new(1).unwrap());
+    catalog.learn([split_of(10), Fact::Node { node, generation: 0, address: Some(Bytes::new()) }]);
+    let (survey, places) = (Survey::new(BTreeMap::new(), BTreeMap::new(), catalog), Places::new());
+    let planner = Planner::new(&survey, &places);
+    assert!(planner.endings(NEW, |_| true).is_err());
+    let mut catalog = survey.catalog.clone();
+    catalog.learn(planner.endings(NEW, |_| false).unwrap());
+    assert!(catalog.has_outlived(NEW, HistoryId::new(20)));
+}
