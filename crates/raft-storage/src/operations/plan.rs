@@ -65,10 +65,8 @@ impl<'a> Planner<'a> {
         for (id, group) in &self.survey.groups {
             if self.survey.is_in_conflict(*id) {
                 plan.insert(*id, Task::Conflict);
-            } else if group.is_unknown() {
-                let waits =
-                    || Task::Waits("it has no leader, and has not started on a node".into());
-                plan.entry(*id).or_insert_with(waits);
+            } else if let Some(task) = group.await_unread() {
+                plan.entry(*id).or_insert(task);
             }
         }
         let sources = self.survey.groups.keys().flat_map(|id| self.survey.catalog.line_of(*id));

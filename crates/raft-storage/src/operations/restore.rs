@@ -10,6 +10,7 @@ use raft_core::{
 use super::catalog::FIRST_HISTORY;
 use super::plan::unsettled;
 use super::recovery::{highest, is_in_doubt, resume, stop_all};
+use super::survey::await_start;
 use super::{
     ALL, Catalog, Fact, Group, GroupFact, Place, Planner, Replacement, Replica, SplitFact,
     Standing, Survive, Task,
@@ -321,8 +322,8 @@ impl Planner<'_> {
         {
             return Err(Task::Waits("most of its members do not answer".to_owned()));
         }
-        if group.replicas.values().any(|it| it.is_starting) {
-            return Err(Task::Waits("it starts".to_owned()));
+        if let Some((node, _)) = group.replicas.iter().find(|(_, it)| it.is_starting) {
+            return Err(await_start(*node));
         }
         let known = group.all().filter(|(_, it)| !it.membership.is_empty());
         // A first leader would give the group a history that no fact names.

@@ -7,7 +7,7 @@ use raft_core::{
 };
 
 use super::split::is_split_from;
-use super::{Catalog, Fact, GroupFact, SplitFact, Standing};
+use super::{Catalog, Fact, GroupFact, SplitFact, Standing, Task};
 use crate::FIRST;
 
 /// A replica, as its node describes it.
@@ -125,10 +125,16 @@ impl Group {
         self.replicas.values().any(|it| it.last != EntryId::ZERO || it.is_unread)
     }
 
-    /// Whether a replica that has not started may know later members than the others.
-    pub(super) fn is_unknown(&self) -> bool {
-        self.leader.is_none() && self.replicas.values().any(|replica| replica.is_unread)
+    /// Waits for a replica that has not started, if it may know later members than the others.
+    pub(super) fn await_unread(&self) -> Option<Task> {
+        let unread = self.replicas.iter().find(|(_, it)| it.is_unread && self.leader.is_none());
+        unread.map(|(node, _)| await_start(*node))
     }
+}
+
+/// A program that starts its groups by hand may never start this one.
+pub(super) fn await_start(node: NodeId) -> Task {
+    Task::Waits(format!("it has not started on {node}: if it never will, `discard` it there"))
 }
 
 /// Whether a history has a leader, or a quorum that runs.
@@ -281,9 +287,11 @@ impl Survey {
         let is_unseen = |it: &GroupId| goes_on(it) || self.unseen_histories(*it).count() > 0;
         let may_be_away = |it| is_partial && self.catalog.family(it).iter().any(is_unseen);
         self.catalog.line_of(id).zip(self.catalog.line_of(id).skip(1)).any(|(new, old)| {
+            // A history without a quorum works again when its nodes are back.
             let group = self.groups.get(&old).filter(|it| !it.membership.is_empty());
+            let others = group.into_iter().flat_map(Group::others).map(|(_, it)| it.history());
             let unseen = self.unseen_histories(old).filter(|_| is_in_doubt).map(Some);
-            let mut histories = group.map(Group::history).into_iter().chain(unseen);
+            let mut histories = group.map(Group::history).into_iter().chain(others).chain(unseen);
             histories.any(|it| self.catalog.kept_parts(old, it).contains(&new))
                 || self
                     .split_twice(old, |it| it == new || self.has_keys_of(it) || may_be_away(it))

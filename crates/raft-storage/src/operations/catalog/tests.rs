@@ -365,3 +365,16 @@ fn a_part_that_no_node_shows_can_be_deleted_once_all_others_have_answered() {
     catalog.learn(planner.endings(NEW, |_| false).unwrap());
     assert!(catalog.has_outlived(NEW, HistoryId::new(20)));
 }
+
+#[test]
+fn a_second_history_of_the_source_has_the_keys_of_a_part_also_without_a_quorum() {
+    let mut catalog = Catalog::default();
+    catalog.learn(blind_restore([9, 11], &[]).into_iter().chain([split_of(10)]));
+    let replica = |(node, history, since): (u64, u128, u64)| {
+        let since = EntryId::new(FIRST.term, Index::new(since));
+        let membership = without_history().restored_from(HistoryId::new(history), since);
+        (NodeId::new(node).unwrap(), Replica { membership, last: since, ..Replica::default() })
+    };
+    let replicas = [(1, 10, 9), (2, 11, 5)].map(replica).into();
+    assert!(Survey::new(BTreeMap::new(), [(OLD, replicas)].into(), catalog).has_lost_keys(NEW));
+}
