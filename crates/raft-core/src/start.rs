@@ -132,8 +132,11 @@ impl Start {
         if holders.iter().any(|holder| holder.cluster != cluster) {
             return (disk.unwrap_or(present), Step::Refuse);
         }
-        // A peer that is behind may have another id for this address than the others.
-        let known: BTreeSet<NodeId> = holders.iter().filter_map(|holder| holder.our_id).collect();
+        // A peer that is behind may have another id for this address than the others, or none. So
+        // the word of a caller with a leader counts, too.
+        let led = survey.answers.iter().filter(|it| it.has_leader && it.cluster == cluster);
+        let known: BTreeSet<NodeId> =
+            holders.iter().chain(led).filter_map(|it| it.our_id).collect();
         let node = known.get(&present.node).or_else(|| known.first()).copied();
         if (cluster, node.unwrap_or(present.node)) == (present.cluster, present.node)
             && present.is_founder

@@ -165,3 +165,10 @@ fn a_listed_member_that_a_recovery_has_left_out_does_not_mislead_an_empty_one() 
     assert_eq!(choice(led(holder(OWN, 1)), caller(RESTORED, 1)).0, FOUNDER);
     assert_eq!(choice(holder(8, 1), led(caller(9, 1))).0, joiner(8, 1));
 }
+
+#[test]
+fn a_listed_peer_that_went_back_to_before_this_member_does_not_hide_its_id() {
+    let (listed, led) = (holder(8, 0), Answer { has_leader: true, ..caller(8, 5) });
+    assert_eq!(decide(AUTO, None, &[listed, led]), (joiner(8, 5), Step::Wait));
+    assert_eq!(decide(AUTO, None, &[listed, caller(8, 5)]).1, ask(8), "it may have been removed");
+}
