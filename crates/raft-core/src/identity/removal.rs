@@ -36,6 +36,16 @@ impl ServerState {
         self.review_removal();
     }
 
+    /// Notes the membership of a snapshot that the leader offers. A leader of version 0.1 sends no
+    /// report, so nothing else tells a replica that is behind that it was added again.
+    pub(crate) fn note_offered(&mut self, membership: &Membership) {
+        if membership.members().contains_key(&self.me.node) {
+            let removal = &mut self.replica.removal;
+            removal.listed_at = removal.listed_at.max(membership.id());
+            self.review_removal();
+        }
+    }
+
     /// Decides anew whether this replica seems removed, after its log or a report has changed.
     pub(crate) fn review_removal(&mut self) {
         let lists_me = |membership: &&Membership| membership.members().contains_key(&self.me.node);

@@ -272,6 +272,7 @@ impl Follower {
         if !self.accept_session(state, out, epoch) {
             return;
         }
+        state.note_offered(&offer.snapshot.membership);
         let here = state.log.term_at(covered.index);
         if covered.index <= state.commit_index() {
             if here.is_some_and(|term| term != covered.term) {

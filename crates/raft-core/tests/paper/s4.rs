@@ -6,7 +6,7 @@ use raft_core::{
 };
 
 use crate::bench::{
-    Bench, add_learner, append, append_all, at, granted, members, n, no_op_for, remove, to,
+    Bench, add_learner, append, append_all, at, granted, members, n, no_op_for, offer, remove, to,
     vote_for_me, vote_in,
 };
 
@@ -297,4 +297,15 @@ fn s4_a_refused_change_leaves_no_trace() {
     let mut follower = Bench::with_log(3, 1, &[1]);
     let refused = follower.raft.change_membership(follower.now, &remove(2), Ticket::new(1));
     assert_eq!(refused, Err(ChangeError::NotLeader { leader: None }));
+}
+
+/// A leader of version 0.1 sends no report of its members, so only its snapshot shows them.
+#[test]
+fn s6_a_removed_server_learns_from_an_offered_snapshot_that_it_was_added_again() {
+    let mut node = Bench::with_log(3, 1, &[1]);
+    let without = Payload::membership(&members(&[2, 3], &[], &[]));
+    node.hears(2, 1, append_all(at(1, 1), vec![(1, without)], 2));
+    assert!(node.raft.seems_removed());
+    node.hears(2, 1, offer(at(9, 1), members(&[1, 2, 3], &[], &[]).brought_by(at(8, 1))));
+    assert!(!node.raft.seems_removed(), "it would delete a log that a quorum may need");
 }
