@@ -15,7 +15,7 @@ use raft_core::{
     Membership, Message, NodeId, Payload, RaftState, Role, SnapshotId, SnapshotMeta, Term,
 };
 
-use super::members::LostDisk;
+use super::members::{LostDisk, recorded};
 use super::{Check, Committed, Failure, Image, Oracle, WriteSummary, at};
 use crate::choice::mix;
 use crate::simulation::network::machine_of;
@@ -266,7 +266,10 @@ impl Oracle {
         let returned_at = additions.map(|it| it[1].id()).next_back().unwrap_or_default();
         let went_back =
             last < returned_at && self.forgotten_by(node).is_some_and(|past| last < past.last);
+        // A new disk of the voter knows only what old messages and peers that are behind tell it.
+        let disk = self.images[machine_of(node)].incarnation;
         let is_back = !went_back
+            && recorded(group, node).is_none_or(|it| Some(it) == disk)
             && group.history().is_some()
             && group.is_voter(node)
             && self.memberships.iter().any(|it| it.history().is_some() && !lists(it));
