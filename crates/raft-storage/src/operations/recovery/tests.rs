@@ -280,3 +280,19 @@ fn a_group_that_was_created_again_is_a_conflict_for_the_first_one_and_for_its_pa
     let with_part = [(old, [(other, second)].into()), (new, [(one, first)].into())];
     assert!(Survey::new(disks, with_part.into(), catalog).is_in_conflict(old));
 }
+
+#[test]
+fn a_part_does_not_begin_again_over_a_replica_that_a_lost_history_has_replaced() {
+    let (me, [old, new]) = (nodes()[0], [1, 2].map(GroupId::new));
+    let [(disk, leader), (_, part)] = [5, 3].map(|at| answers(me).swap_remove(at).unwrap());
+    let leader = Replica { splits_to: Some(new), has_written: true, ..leader };
+    let (parts, outlasts, continues) = Default::default();
+    let (upto, last_split) = (part.last, ALL);
+    let it = Replacement { old: Some(OLD), by: NEW, upto, continues, last_split, parts, outlasts };
+    let facts = [GroupFact::Replaces(it.into()), GroupFact::Begun(NEW)];
+    let mut catalog = Catalog::default();
+    catalog.learn(facts.map(|it| Fact::Group(new, it)));
+    let replicas = [(old, [(me, leader)].into()), (new, [(me, part)].into())].into();
+    let survey = Survey::new([(me, disk)].into(), replicas, catalog);
+    assert_eq!(Planner::new(&survey, &Places::new()).recover()[&new], Task::Conflict);
+}
