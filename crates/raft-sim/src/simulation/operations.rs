@@ -260,9 +260,7 @@ mod tests {
             let (first, end) = text.split_once("..").expect("a range such as 1000..2000");
             first.parse().unwrap()..end.parse().unwrap()
         });
-        // The first seed restores a group twice after its end, and a learner hears only of the
-        // first restore. In the second, a history that a restore has not seen returns during it.
-        // In the third, the part of a pending split is restored, and the restored group is lost.
+        // These seeds have found faults. A change of the choices gives them other runs.
         let seeds = seeds.chain([4162, 99_300_733, 66_127_161]);
         let failures = seeds.filter_map(|seed| Some((seed, run(&Choices::random(seed)).err()?)));
         let failures: BTreeMap<_, _> = failures.take(5).collect();
