@@ -468,25 +468,22 @@ impl Applier {
         if payload.is_split() {
             return Ok(Execution { id: *id, answer: Ok(self.split(entry)?) });
         }
-        let (machine, held) = (&mut self.machine, self.held.index);
-        let mut apply = || {
-            let is_fresh = id.index > held;
-            // The answers of a session are in snapshots, so all nodes need the same.
-            let answer = is_fresh.then(|| match payload.session() {
-                Some(_) => machine.apply(*id, payload.bytes()),
-                None => machine.apply_awaited(*id, payload.bytes(), awaited),
-            });
-            answer.transpose()
-        };
-        if let Some(tag) = payload.session() {
-            let Some(records) = &mut self.records else {
-                return self.sessions.execute(*id, tag, payload.bytes(), apply);
-            };
-            let apply = || apply().map(|new| records.answer(id.index, new));
-            return self.sessions.execute(*id, tag, payload.bytes(), apply);
+        let is_fresh = id.index > self.held.index;
+        match payload.session() {
+            None if is_fresh => {
+                let answer = self.machine.apply_awaited(*id, payload.bytes(), awaited)?;
+                Ok(Execution { id: *id, answer: Ok(answer) })
+            }
+            None => Ok(Execution { id: *id, answer: Err(SessionError::AnswerGone) }),
+            Some(tag) => self.sessions.execute(*id, tag, payload.bytes(), || {
+                // The answers of a session are in snapshots, so all nodes need the same.
+                let new = is_fresh.then(|| self.machine.apply(*id, payload.bytes())).transpose()?;
+                Ok(match &mut self.records {
+                    Some(records) => records.answer(id.index, new),
+                    None => new,
+                })
+            }),
         }
-        let answer = apply()?.ok_or(SessionError::AnswerGone);
-        Ok(Execution { id: *id, answer })
     }
 
     fn split(&mut self, Entry { id, payload }: &Entry) -> Result<Bytes, FatalError> {
