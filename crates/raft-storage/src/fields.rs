@@ -1,17 +1,9 @@
 //! Writes and reads the fields that several small formats have.
 
 use bytes::{BufMut as _, BytesMut};
+use raft_core::HistoryId;
 use raft_core::codec::{CodecError, Reader, put_varint};
-use raft_core::{EntryId, HistoryId, Index, Term};
-
-pub(crate) fn put_id(out: &mut BytesMut, id: EntryId) {
-    put_varint(out, id.term.get());
-    put_varint(out, id.index.get());
-}
-
-pub(crate) fn take_id(reader: &mut Reader) -> Result<EntryId, CodecError> {
-    Ok(EntryId::new(Term::new(reader.varint("term")?), Index::new(reader.varint("index")?)))
-}
+pub(crate) use raft_core::codec::{put_id, take_id};
 
 pub(crate) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);

@@ -350,12 +350,14 @@ fn take_payload(reader: &mut Reader) -> Result<Payload, CodecError> {
     decode_payload(reader.slice("payload", len)?, checksum)
 }
 
-pub(crate) fn put_id(out: &mut BytesMut, id: EntryId) {
+/// Writes the id of an entry.
+pub fn put_id(out: &mut BytesMut, id: EntryId) {
     put_varint(out, id.term.get());
     put_varint(out, id.index.get());
 }
 
-pub(crate) fn take_id(reader: &mut Reader) -> Result<EntryId, CodecError> {
+/// Reads the id of an entry.
+pub fn take_id(reader: &mut Reader) -> Result<EntryId, CodecError> {
     let term = Term::new(reader.varint("entry term")?);
     Ok(EntryId::new(term, Index::new(reader.varint("entry index")?)))
 }

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, decode_membership, encode_membership, put_varint};
+pub(crate) use raft_core::codec::{put_id, take_id};
 use raft_core::{
     Change, ChangeError as Reason, ChangeRequest, EntryId, GroupId, Incarnation, Index, Membership,
     NodeId, Outcome, Promotion, Term,
@@ -131,16 +132,6 @@ pub(crate) fn decode_request(
     reader.finish()?;
     let request = ChangeRequest { changes, expected, availability_at_risk: flags & 1 != 0 };
     Ok((group, request, limit))
-}
-
-pub(crate) fn put_id(out: &mut BytesMut, id: EntryId) {
-    put_varint(out, id.term.get());
-    put_varint(out, id.index.get());
-}
-
-pub(crate) fn take_id(reader: &mut Reader) -> Result<EntryId, CodecError> {
-    let term = Term::new(reader.varint("term")?);
-    Ok(EntryId { term, index: Index::new(reader.varint("index")?) })
 }
 
 pub(crate) fn take_node(reader: &mut Reader) -> Result<NodeId, CodecError> {
