@@ -98,6 +98,8 @@ mod error;
 #[cfg(test)]
 mod fixtures;
 mod forward;
+#[doc(hidden)]
+pub mod gate;
 mod healing;
 mod history;
 mod id;

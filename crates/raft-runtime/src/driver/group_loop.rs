@@ -12,7 +12,6 @@ mod newcomer;
 mod pause;
 mod publish;
 mod snapshots;
-mod spacing;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -24,6 +23,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
+use raft_core::gate::{Interest, Round};
 use raft_core::{
     ApplyJob, Body, Deadline, DeadlineReason, Envelope, GroupId, Index, Message, NodeId, Notice,
     Payload, Propose, ProposeError, RaftNode, ReadError, ReadMode, RefusedProposal, RoleName,
@@ -37,7 +37,6 @@ use tracing::Instrument as _;
 pub(crate) use self::log_growth::LogGrowth;
 pub(crate) use self::newcomer::Newcomer;
 use self::pause::{Pause, brings_entries};
-pub(crate) use self::spacing::Spacing;
 pub(crate) use self::watch::Watch;
 use crate::clock::Clock;
 use crate::driver::apply::{self, Application};
@@ -49,7 +48,7 @@ use crate::driver::turns::Turn;
 use crate::error::{Halted, TransferError};
 use crate::shared::group_state::Shared;
 use crate::shared::input::{Input, Proposal, SnapshotAnswer, TransferAnswer, panic_message};
-use crate::shared::input_queue::{Batch, InputQueue, Interest};
+use crate::shared::input_queue::{Batch, InputQueue};
 use crate::shared::pending::{Refusal, RequestResult, Response};
 use crate::telemetry::event_log::{self, Event};
 use crate::telemetry::stages::{self, Stages};
@@ -86,7 +85,6 @@ pub(crate) struct GroupLoop {
     pub(crate) lost: Vec<(Time, NodeId)>,
     /// Whether the host thread was short of time when this iteration began.
     pub(crate) is_loaded: bool,
-    pub(crate) spacing: Spacing,
     /// Set while a timeout waits for those of other groups.
     pub(crate) turn: Option<Turn>,
     /// `None` on a host, whose shared log has a limit of its own.
@@ -215,16 +213,20 @@ impl GroupLoop {
 
     /// Describes which inputs have to wake the loop in its current state.
     fn interest(&self) -> Interest {
-        Interest {
-            answers: self.node.answers_awaited(),
-            awaits_write: self.node.state().commit_index() < self.node.state().log().last().index,
-            // Over a slow link, or without a disk, several overlapping rounds are faster than one.
-            awaits_callers: self.node.state().leader() == Some(self.node.id())
-                && !self.disk.is_instant()
-                && self.stages.is_bound_by_disk(),
-            // A requested snapshot may wait for an `Applied`, which otherwise does not wake the
-            // loop.
-            is_any_urgent: !self.wanted_snapshots.is_empty(),
+        let is_bound_by_disk = || !self.disk.is_instant() && self.stages.is_bound_by_disk();
+        // A requested snapshot may wait for an `Applied`, which otherwise does not wake the loop.
+        let is_any_urgent = !self.wanted_snapshots.is_empty();
+        Interest { is_any_urgent, ..Interest::of(&self.node, is_bound_by_disk) }
+    }
+
+    /// Holds the next proposals for a while, if the entries after `before` begin a small round. A
+    /// host is crowded while it has several groups and its thread is busy (`load.rs`).
+    fn space_rounds(&self, before: Index) {
+        if let Some(wakes) = self.registry.crowded_wakes()
+            && let Some(round) = Round::after(before, &self.node)
+            && let Some(wait) = self.inputs.space(round, self.stages.queue_time())
+        {
+            wakes.after(wait, Arc::clone(&self.inputs).into());
         }
     }
 

@@ -16,7 +16,7 @@ use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::comparisons::Comparisons;
 use crate::driver::disk_thread::Disk;
 use crate::driver::executor::Executor;
-use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, Spacing, Watch};
+use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, Watch};
 use crate::driver::log_limit::LogLimit;
 use crate::driver::pool::Pool;
 use crate::driver::registry::Registry;
@@ -182,7 +182,6 @@ impl Resources {
             uses_reserve: settings.uses_reserve,
             lost: Vec::new(),
             is_loaded: false,
-            spacing: Spacing::default(),
             turn: None,
             log_growth: log_growth.filter(|_| !self.registry.is_host),
             pause: None,

@@ -1,19 +1,4 @@
-//! The queue of a group's main loop.
-//!
-//! An iteration of the loop costs more than most inputs do, so these inputs do not wake the loop:
-//!
-//! * Receipts and acknowledgements, until there are as many as a commit needs
-//!   ([`RaftNode::answers_awaited`](raft_core::RaftNode::answers_awaited)).
-//! * Proposals, including forwarded ones, while the node writes entries that are not committed yet.
-//!   They go into the next write and into one message. Once the other members have committed the
-//!   entries, proposals no longer wait for a slow local disk.
-//! * Proposals, until the callers of earlier ones have their answers. Callers that propose again at
-//!   once then share one sync, instead of splitting into two batches that alternate.
-//! * Proposals on a crowded host, for some milliseconds after a small round.
-//! * Inputs that only free memory.
-//!
-//! The loop takes all of them with the next urgent input. It takes all but proposals when a timer
-//! of the core is due, which is never later than the next heartbeat.
+//! The queue of a group's main loop. Its [`Gate`] decides which inputs wake the loop.
 //!
 //! Proposals have a lock of their own, because the loop takes the other lock a dozen times in each
 //! iteration and this one only once. They are handled before the inputs that are taken with them,
@@ -29,7 +14,7 @@ use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use raft_core::{AppendResult, Body};
+use raft_core::gate::{Gate, HELD_BYTES_MAX, Hold, Interest, Round, Urgency};
 use raft_net::TransportEvent;
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -124,73 +109,22 @@ struct Proposals {
 }
 
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "different threads set them independently")]
 struct Inner {
+    gate: Gate,
     inputs: Vec<Input>,
-    interest: Interest,
-    /// Whether one of the inputs has to be handled at once.
-    is_urgent: bool,
-    /// The number of receipts and acknowledgements among the inputs.
-    answers: usize,
-    /// The cost of the proposals when it last passed zero or [`HELD_BYTES_MAX`].
-    proposed_bytes: u64,
-    /// Proposals that followers forwarded, and their size in bytes.
+    /// Proposals that followers forwarded.
     forwarded: Vec<Input>,
-    forwarded_bytes: u64,
-    is_writing: bool,
-    /// Whether proposals wait until [`Callers`] is zero.
-    has_callers: bool,
-    /// Whether proposals wait for the waker of [`InputQueue::hold_proposals`].
-    is_held: bool,
     /// The waker of the main loop, while it waits.
     task: Option<Waker>,
     is_closed: bool,
 }
 
-/// Describes which inputs wake the main loop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Interest {
-    /// The number of receipts and acknowledgements that wakes the loop.
-    pub(crate) answers: usize,
-    /// Whether proposals wait for the end of a write.
-    pub(crate) awaits_write: bool,
-    /// Whether proposals wait for the callers of earlier ones.
-    pub(crate) awaits_callers: bool,
-    /// Whether every input wakes the loop, except for held proposals.
-    pub(crate) is_any_urgent: bool,
-}
-
-/// Proposals are held only up to this size. Handling more takes as long as a sync, so two
-/// overlapping rounds are faster than one.
-const HELD_BYTES_MAX: u64 = 128 << 10;
-
-/// Whether an input wakes the loop at once or waits for others.
-enum Urgency {
-    Now,
-    Answer,
-    Forwarded(u64),
-    Later,
-}
-
 impl InputQueue {
     pub(crate) const fn new() -> Self {
-        let interest = Interest {
-            answers: 1,
-            awaits_write: false,
-            awaits_callers: false,
-            is_any_urgent: true,
-        };
         let inner = Inner {
+            gate: Gate::EMPTY,
             inputs: Vec::new(),
-            interest,
-            is_urgent: false,
-            answers: 0,
-            proposed_bytes: 0,
             forwarded: Vec::new(),
-            forwarded_bytes: 0,
-            is_writing: false,
-            has_callers: false,
-            is_held: false,
             task: None,
             is_closed: false,
         };
@@ -219,7 +153,7 @@ impl InputQueue {
         drop(proposals);
         if before == 0 || (before..after).contains(&HELD_BYTES_MAX) {
             let mut inner = self.inner.lock();
-            inner.proposed_bytes = inner.proposed_bytes.max(after);
+            inner.gate.note_proposed(after);
             wake(inner);
         }
         true
@@ -231,7 +165,7 @@ impl InputQueue {
         let before = self.callers.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
         if before.is_ok_and(|before| before <= count) {
             let mut inner = self.inner.lock();
-            inner.has_callers = false;
+            inner.gate.release(Hold::Callers);
             wake(inner);
         }
     }
@@ -239,13 +173,12 @@ impl InputQueue {
     /// Stops holding proposals for the current callers.
     pub(crate) fn forget_callers(&self) {
         self.callers.0.store(0, Ordering::Relaxed);
-        self.inner.lock().has_callers = false;
+        self.inner.lock().gate.release(Hold::Callers);
     }
 
-    /// Holds proposals until the returned waker is woken; `None` if they are held that way already.
-    pub(crate) fn hold_proposals(self: &Arc<Self>) -> Option<Waker> {
-        let was_held = std::mem::replace(&mut self.inner.lock().is_held, true);
-        (!was_held).then(|| Arc::clone(self).into())
+    /// See [`Gate::space`]. Waking this queue ends the wait.
+    pub(crate) fn space(&self, round: Round, queue_time: Duration) -> Option<Duration> {
+        self.inner.lock().gate.space(round, queue_time)
     }
 
     /// Adds an input. Returns `false` and drops it if the queue is closed.
@@ -267,13 +200,13 @@ impl InputQueue {
     /// Wakes the loop, which then takes the queued inputs without waiting for more.
     pub(crate) fn hurry(&self) {
         let mut inner = self.inner.lock();
-        inner.is_urgent = true;
+        inner.gate.add(Urgency::Now);
         wake(inner);
     }
 
     /// Records that a write of the group has begun.
     pub(crate) fn begin_write(&self) {
-        self.inner.lock().is_writing = true;
+        self.inner.lock().gate.hold(Hold::Write);
     }
 
     /// Records that the write of the group has ended, and queues its receipt. Returns the waker of
@@ -281,7 +214,7 @@ impl InputQueue {
     #[must_use]
     pub(crate) fn end_write(&self, receipt: Input) -> Option<Waker> {
         let mut inner = self.inner.lock();
-        inner.is_writing = false;
+        inner.gate.release(Hold::Write);
         if !inner.is_closed {
             inner.add(receipt);
         }
@@ -289,7 +222,7 @@ impl InputQueue {
     }
 
     pub(crate) fn is_writing(&self) -> bool {
-        self.inner.lock().is_writing
+        self.inner.lock().gate.has(Hold::Write)
     }
 
     /// Frees the spare room of the queue and of the empty batch `taken`.
@@ -316,7 +249,7 @@ impl InputQueue {
     /// Moves the due inputs into the empty batch `taken`, after waiting at most `wait_max`. Always
     /// yields once, so that other tasks on the thread run first and their inputs are included.
     pub(crate) async fn take(&self, interest: Interest, taken: &mut Batch, wait_max: Duration) {
-        if wait_max.is_zero() || self.inner.lock().set(interest).has_work() {
+        if wait_max.is_zero() || self.is_open_for(interest) {
             yield_now().await;
         } else {
             // After a timeout the batch may be empty.
@@ -332,9 +265,9 @@ impl InputQueue {
         }
         let mut inner = self.inner.lock();
         std::mem::swap(&mut inner.inputs, &mut taken.inputs);
-        let takes_proposals = inner.is_urgent || inner.has_due_proposals();
-        (inner.is_urgent, inner.answers, taken.is_awaited) = (false, 0, false);
+        let takes_proposals = inner.gate.take_inputs();
         drop(inner);
+        taken.is_awaited = false;
         // The core cannot forget a proposal that it does not have yet.
         if takes_proposals || taken.inputs.iter().any(|it| matches!(it, Input::Forget(_))) {
             self.take_proposals(taken);
@@ -344,7 +277,6 @@ impl InputQueue {
     /// Adds all proposals to a batch, also those that would wait.
     pub(crate) fn take_proposals(&self, taken: &mut Batch) {
         let mut inner = self.inner.lock();
-        (inner.proposed_bytes, inner.forwarded_bytes) = (0, 0);
         taken.inputs.append(&mut inner.forwarded);
         let mut proposals = self.proposals.lock();
         let count = proposals.waiting.len();
@@ -354,16 +286,19 @@ impl InputQueue {
         taken.proposals.append(&mut proposals.waiting);
         proposals.bytes = 0;
         drop(proposals);
-        if inner.interest.awaits_callers && count > 0 {
-            // A single caller has no other caller to share a sync with, so it needs no timer.
-            inner.has_callers = self.callers.0.fetch_add(count, Ordering::Relaxed) + count > 1;
-            taken.is_awaited = inner.has_callers;
-        }
+        let callers = || self.callers.0.fetch_add(count, Ordering::Relaxed) + count;
+        taken.is_awaited |= inner.gate.take_proposals(count, callers);
+    }
+
+    fn is_open_for(&self, interest: Interest) -> bool {
+        let gate = &mut self.inner.lock().gate;
+        gate.set_interest(interest);
+        gate.is_open()
     }
 
     fn poll_work(&self, context: &Context<'_>) -> Poll<()> {
         let mut inner = self.inner.lock();
-        if inner.has_work() {
+        if inner.gate.is_open() {
             return Poll::Ready(());
         }
         inner.task = Some(context.waker().clone());
@@ -374,46 +309,21 @@ impl InputQueue {
 impl Wake for InputQueue {
     fn wake(self: Arc<Self>) {
         let mut inner = self.inner.lock();
-        inner.is_held = false;
+        inner.gate.release(Hold::Spacing);
         wake(inner);
     }
 }
 
 impl Inner {
-    const fn set(&mut self, interest: Interest) -> &Self {
-        self.interest = interest;
-        self
-    }
-
     fn add(&mut self, input: Input) {
-        match urgency(&input) {
-            Urgency::Now => self.is_urgent = true,
-            Urgency::Answer => self.answers += 1,
-            Urgency::Forwarded(bytes) => {
-                self.forwarded_bytes += bytes;
-                return self.forwarded.push(input);
-            }
-            Urgency::Later => {}
-        }
-        self.inputs.push(input);
+        let urgency = urgency(&input);
+        self.gate.add(urgency);
+        let is_forwarded = matches!(urgency, Urgency::Forwarded(_));
+        if is_forwarded { &mut self.forwarded } else { &mut self.inputs }.push(input);
     }
 
     fn due_task(&mut self) -> Option<Waker> {
-        if self.has_work() { self.task.take() } else { None }
-    }
-
-    const fn has_work(&self) -> bool {
-        self.is_urgent
-            || self.answers >= self.interest.answers
-            || self.has_due_proposals()
-            || self.interest.is_any_urgent && !self.inputs.is_empty()
-    }
-
-    const fn has_due_proposals(&self) -> bool {
-        let Interest { awaits_write, awaits_callers, .. } = self.interest;
-        let are_held =
-            self.is_held || self.is_writing && awaits_write || self.has_callers && awaits_callers;
-        self.proposed_bytes + self.forwarded_bytes > if are_held { HELD_BYTES_MAX } else { 0 }
+        if self.gate.is_open() { self.task.take() } else { None }
     }
 }
 
@@ -429,14 +339,7 @@ fn urgency(input: &Input) -> Urgency {
     if let Input::Arrived(arrival) = input
         && let TransportEvent::Message { envelope, room } = &**arrival
     {
-        let body = &envelope.message.body;
-        if matches!(body, Body::Propose(_)) {
-            return Urgency::Forwarded(room.bytes().max(1));
-        }
-        // Only a successful response can wait; a rejection is urgent.
-        let is_acknowledgement = matches!(body, Body::AppendEntriesResponse(response)
-            if matches!(response.result, AppendResult::Matched { .. }));
-        if is_acknowledgement { Urgency::Answer } else { Urgency::Now }
+        Urgency::of(&envelope.message.body, room.bytes())
     } else if matches!(input, Input::Persisted(..)) {
         Urgency::Answer
     } else if matches!(input, Input::Forget(_) | Input::Applied(..)) {
@@ -451,7 +354,7 @@ mod tests {
     use std::pin::pin;
 
     use raft_core::{
-        Envelope, Epoch, GroupId, Incarnation, Message, NodeId, Payload, Peer, Propose, Term,
+        Body, Envelope, Epoch, GroupId, Incarnation, Message, NodeId, Payload, Peer, Propose, Term,
         Ticket, Time,
     };
     use raft_net::{Inbox, InboxLimits};
@@ -557,13 +460,12 @@ mod tests {
     }
 
     #[test]
-    fn held_proposals_are_taken_together_when_they_are_released() {
+    fn spaced_proposals_are_taken_together_when_the_queue_is_woken() {
         let queue = Arc::new(InputQueue::new());
-        let release = queue.hold_proposals().unwrap();
-        assert!(queue.hold_proposals().is_none(), "one waker releases them");
+        queue.inner.lock().gate.hold(Hold::Spacing);
         assert!(queue.propose(proposal(10)) && queue.propose(proposal(10)));
         assert_eq!(taken(&queue, LEADER), None);
-        release.wake();
+        queue.wake_by_ref();
         assert_eq!(taken(&queue, LEADER), Some(2));
     }
 
