@@ -52,6 +52,10 @@ pub fn lower<T: Clone>(
     loop {
         let mut is_lower = false;
         for place in 0..trial.items.len() {
+            // Each candidate is a copy of all items, which may be hundreds of thousands.
+            if trial.left == 0 {
+                break;
+            }
             is_lower |= lower(&trial.items[place]).into_iter().any(|candidate| {
                 let mut items = trial.items.clone();
                 items[place] = candidate;
@@ -229,5 +233,16 @@ mod tests {
         };
         let left = lower(vec![100_000, 4_000, 9], candidates, 10, counted);
         assert!(fails(&left) && calls == 10);
+    }
+
+    #[test]
+    fn no_candidates_are_made_once_the_budget_is_used_up() {
+        let made = std::cell::Cell::new(0);
+        let candidates = |item: &u64| {
+            made.set(made.get() + 1);
+            vec![item - 1]
+        };
+        lower(vec![9; 1_000], candidates, 10, |_| false);
+        assert_eq!(made.get(), 10);
     }
 }
