@@ -14,6 +14,9 @@ use crate::cargo;
 /// With this variable and value, a skipped test or a missing tool is a failure.
 const NO_SKIPS: (&str, &str) = ("RAFT_TESTS_NO_SKIPS", "1");
 
+/// With this variable and value, the long tests run all their seeds and rounds.
+pub(crate) const THOROUGH: (&str, &str) = ("RAFT_TESTS_THOROUGH", "1");
+
 /// Whether the tests and the model are among the steps.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tests {
@@ -138,6 +141,7 @@ impl Step {
         }
         let mut command = cargo();
         command.current_dir(root).args(self.arguments).envs(self.environment);
+        command.envs([THOROUGH]);
         Ok(if command.status()?.success() { Outcome::Passed } else { Outcome::Failed })
     }
 }

@@ -160,6 +160,9 @@ pub mod shards;
 pub mod shrink;
 mod simulation;
 mod texts;
+#[cfg(test)]
+#[path = "../../raft-core/tests/support/thorough.rs"]
+mod thorough;
 #[doc(hidden)]
 pub mod tla;
 pub mod trace;

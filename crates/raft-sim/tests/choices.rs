@@ -1,5 +1,8 @@
 //! Seeds, recordings and bytes all drive simulations, and the same choices give the same run.
 
+#[path = "../../raft-core/tests/support/thorough.rs"]
+mod thorough;
+
 use raft_core::InMemoryStateMachine;
 use raft_sim::choice::Choices;
 use raft_sim::model::MapModel;
@@ -14,12 +17,13 @@ fn plan(events: u64) -> Plan<InMemoryStateMachine> {
 /// checks hold and the cluster recovers.
 #[test]
 fn seeds_pass_and_each_runs_twice_alike() {
-    let config = Config { seeds: 100, ..Config::default() };
+    let seeds = 25 * thorough::times();
+    let config = Config { seeds, ..Config::default() };
     let summary = run(&config, &plan(4_000), &|_| {});
     assert_eq!(summary.failures, [], "no oracle complains");
     assert_eq!(summary.nondeterministic, [0_u64; 0], "a seed decides everything");
-    assert!(summary.events_min >= 4_000 && summary.committed > 5_000, "{summary:?}");
-    assert!(summary.events >= 100 * 5_000, "too many runs end early: {summary:?}");
+    assert!(summary.events_min >= 4_000 && summary.committed > seeds * 50, "{summary:?}");
+    assert!(summary.events >= seeds * 5_000, "too many runs end early: {summary:?}");
 }
 
 #[test]

@@ -23,6 +23,8 @@ mod regressions;
 mod snapshots;
 #[path = "crash_points/syncs.rs"]
 mod syncs;
+#[path = "../../raft-core/tests/support/thorough.rs"]
+mod thorough;
 #[path = "crash_points/twice.rs"]
 mod twice;
 #[path = "crash_points/workload.rs"]

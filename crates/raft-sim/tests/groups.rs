@@ -1,5 +1,8 @@
 //! Many groups on the same machines.
 
+#[path = "../../raft-core/tests/support/thorough.rs"]
+mod thorough;
+
 use raft_sim::{GroupsRun, run_groups, run_splits};
 
 /// Groups that share disks and crashes agree, each for itself, and all of them work again when the
@@ -7,23 +10,26 @@ use raft_sim::{GroupsRun, run_groups, run_splits};
 #[test]
 fn groups_on_the_same_disks_do_no_harm_to_each_other() {
     let mut sum = GroupsRun::default();
-    for seed in 0..100 {
+    for seed in 0..25 * thorough::times() {
         match run_groups(seed) {
             Ok(run) => sum += run,
             Err(what) => panic!("seed {seed}: {what}"),
         }
     }
     let least = sum.committed.min(sum.crashes).min(sum.departures);
-    assert!(least >= 60, "the runs are too quiet: {sum}");
+    assert!(least >= 15 * thorough::times(), "the runs are too quiet: {sum}");
     assert_eq!(run_groups(7), run_groups(7), "the same seed gives the same run");
 }
 
 #[test]
 fn groups_split_under_all_faults_and_lose_neither_keys_nor_sessions() {
     let mut sum = GroupsRun::default();
-    for seed in 0..40 {
+    for seed in 0..10 * thorough::times() {
         sum += run_splits(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
     }
-    assert!(sum.splits_ended >= 20 && sum.crashes >= 20, "the runs are too quiet: {sum}");
+    assert!(
+        sum.splits_ended.min(sum.crashes) >= 5 * thorough::times(),
+        "the runs are too quiet: {sum}"
+    );
     assert_eq!(run_splits(7), run_splits(7), "the same seed gives the same run");
 }

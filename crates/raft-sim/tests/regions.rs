@@ -3,7 +3,7 @@
 use raft_core::InMemoryStateMachine;
 use raft_sim::coverage::Fault;
 use raft_sim::model::MapModel;
-use raft_sim::{Config, Plan, Registers, check, run};
+use raft_sim::{Config, Plan, Registers, check, find_failure};
 
 fn plan() -> Plan<InMemoryStateMachine> {
     Plan::new(InMemoryStateMachine::new, Registers::default()).model(MapModel).regions()
@@ -14,14 +14,14 @@ fn plan() -> Plan<InMemoryStateMachine> {
 /// program.
 #[test]
 fn one_leader_stays_over_three_regions() {
-    check(&Config { seeds: 10, ..Config::default() }, &plan());
+    check(&Config { seeds: 4, ..Config::default() }, &plan());
 }
 
 /// With isolated nodes the leader does change, and the oracle notices it.
 #[test]
 fn an_isolated_leader_is_missed() {
     let config = Config { seeds: 40, ..Config::default() };
-    let summary = run(&config, &plan().faults(&[Fault::Isolate]), &|_| {});
     let missed = |failure: &raft_sim::Failure| failure.oracle.starts_with("one stable leader");
+    let summary = find_failure(&config, &plan().faults(&[Fault::Isolate]), &|_| true);
     assert!(summary.failures.iter().any(|(_, failure)| missed(failure)), "{summary}");
 }

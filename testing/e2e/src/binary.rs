@@ -31,7 +31,8 @@ pub fn raftctl() -> PathBuf {
 
 /// The path of a program in `examples`, as fresh as [`raftd`].
 pub fn example(name: &str) -> PathBuf {
-    find(&format!("examples/{name}"), &["-p", "raft-examples", "--example"])
+    // With the features of the whole workspace, the build reuses the crates of the tests.
+    find(&format!("examples/{name}"), &["--workspace", "--example"])
 }
 
 /// Finds a program below the directory of this profile, and builds it if it is stale. Cargo gets

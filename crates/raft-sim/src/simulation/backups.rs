@@ -255,7 +255,7 @@ mod tests {
         // The last seeds have a clone with other commands of the same name and size, the full
         // backup of a deposed leader, prunings during a stop, a start without a quorum, one name
         // for two keys, and full backups of two clusters with one entry, and with one name.
-        let usual = (0..300)
+        let usual = (0..75 * crate::thorough::times())
             .chain([7_006_867, 7_008_693, 7_006_502, 7_609_921, 77_100_518, 77_202_894, 99_411_052])
             .chain([99_819_522])
             .collect();

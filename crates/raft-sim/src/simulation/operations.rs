@@ -256,7 +256,8 @@ mod tests {
 
     #[test]
     fn operations_that_meet_pass_all_checks() {
-        let seeds = std::env::var("RAFT_OPERATION_SEEDS").map_or(0..300, |text| {
+        let usual = 0..75 * crate::thorough::times();
+        let seeds = std::env::var("RAFT_OPERATION_SEEDS").map_or(usual, |text| {
             let (first, end) = text.split_once("..").expect("a range such as 1000..2000");
             first.parse().unwrap()..end.parse().unwrap()
         });

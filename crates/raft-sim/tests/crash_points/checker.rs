@@ -8,6 +8,7 @@ use raft_sim::disk::{Crash, DiskProfile, SimDisk};
 use raft_storage::disk::Environment;
 use raft_storage::{FileOptions, FileStorage, Storage, StorageError};
 
+use super::enumerate::is_all;
 use super::workload::{State, Step, Workload, Write, identity, read_state};
 
 /// The duration of a call, so that no two changes happen at one moment. A sync takes twice as long.
@@ -192,6 +193,12 @@ impl Done<'_> {
     /// What a crash at this moment may leave.
     pub(crate) fn allowed(&self, moment: u64) -> &Allowed {
         if Some(&moment) == self.moments.last() { &self.after } else { &self.inside }
+    }
+
+    /// Every fourth of the moments, or all in a thorough run.
+    pub(crate) fn sample(&self) -> impl Iterator<Item = &u64> {
+        let distance = if crate::thorough::times() > 1 || is_all() { 1 } else { 4 };
+        self.moments.iter().skip(self.step % distance).step_by(distance)
     }
 }
 

@@ -19,7 +19,7 @@ fn every_acknowledged_write_survives_a_power_failure_at_any_call() {
         let disk = SimDisk::new(profile(&checker.workload, 4096), Choices::random(1));
         disk.set_tears(2048);
         each_step(&checker, &disk, |done| {
-            for at in &done.moments {
+            for at in done.sample() {
                 for crash in [Crash::Process, Crash::Power] {
                     let context = || format!("step {}, {crash:?} at {at}", done.step);
                     points += 1;
@@ -32,7 +32,7 @@ fn every_acknowledged_write_survives_a_power_failure_at_any_call() {
         });
     }
     println!("{points} crash points, {complete} of them complete; {disks} disks");
-    assert!(points > 500, "{points} points");
+    assert!(points > 125 * crate::thorough::times(), "{points} points");
     assert!(complete * 10 > points * 8, "of {points} points {complete} were tried completely");
 }
 
@@ -46,7 +46,7 @@ fn nothing_acknowledged_is_lost_with_small_sectors_and_short_writes() {
         let disk = SimDisk::new(profile(&checker.workload, 512), Choices::random(seed));
         disk.set_short(true);
         each_step(&checker, &disk, |done| {
-            for at in &done.moments {
+            for at in done.sample() {
                 let context = || format!("seed {seed}, step {}, power loss at {at}", done.step);
                 each_outcome(done.disk, *at, Crash::Power, effort, |disk| {
                     checker.finish(disk, 50, done.allowed(*at), &context);
@@ -67,7 +67,7 @@ fn a_power_failure_at_any_call_of_recycling_loses_nothing() {
         let mut recycled = 0;
         each_step(&checker, &disk, |done| {
             recycled = done.storage.map_or(0, |storage| storage.stats().segments_recycled);
-            for at in &done.moments {
+            for at in done.sample() {
                 let context = || format!("step {}, power loss at {at}", done.step);
                 each_outcome(done.disk, *at, Crash::Power, effort, |disk| {
                     checker.finish(disk, 50, done.allowed(*at), &context);

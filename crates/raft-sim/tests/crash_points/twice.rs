@@ -24,7 +24,7 @@ fn nothing_believed_is_lost_in_a_second_crash_at_any_call() {
         disk.set_tears(4096);
         let mut seen = BTreeSet::new();
         each_step(&checker, &disk, |done| {
-            for at in &done.moments {
+            for at in done.sample() {
                 for (crash, ways) in [(Crash::Process, 2), (Crash::Power, 0)] {
                     let effort = Effort { ways, sample: 1 };
                     let allowed = done.allowed(*at);
@@ -49,7 +49,7 @@ fn what_a_dead_process_left_in_memory_is_made_durable_first() {
         let disk = SimDisk::new(profile(&checker.workload, 4096), Choices::random(1));
         let effort = Effort { ways: 2, sample: 0 };
         each_step(&checker, &disk, |done| {
-            for at in &done.moments {
+            for at in done.sample() {
                 let context = || format!("step {}, killed at {at}", done.step);
                 each_outcome(done.disk, *at, Crash::Process, effort, |disk| {
                     checker.holds_what_it_believes(disk, 50, done.allowed(*at), &context);

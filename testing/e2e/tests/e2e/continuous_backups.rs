@@ -163,7 +163,7 @@ async fn random_revisions_are_restored_after_new_leaders_and_a_bucket_that_fails
     let newest = eventually("a write", || live.write("last", "v")).await;
     assert_eq!(place.wait_for(newest).await["fromRevision"], 1, "there is no gap");
     let mut random = newest.unsigned_abs();
-    for _ in 0..50 {
+    for _ in 0..13 * crate::thorough::times() {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         let revision = 1 + (random >> 33).cast_signed() % newest;
         let store = place.store(&cluster, &[format!("--to-revision={revision}")]).await.unwrap();

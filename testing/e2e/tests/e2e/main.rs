@@ -52,6 +52,8 @@ mod replacing;
 mod self_operation;
 mod stop;
 mod system_calls;
+#[path = "../../../../crates/raft-core/tests/support/thorough.rs"]
+mod thorough;
 mod tls;
 #[cfg(target_os = "linux")]
 mod torture;

@@ -197,7 +197,8 @@ impl Random {
 /// source. `RAFT_MIRROR_SEEDS` is the number of histories.
 #[tokio::test(flavor = "multi_thread")]
 async fn any_history_of_the_source_gives_an_equal_destination() {
-    let seeds = std::env::var("RAFT_MIRROR_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    let usual = crate::thorough::times();
+    let seeds = std::env::var("RAFT_MIRROR_SEEDS").map_or(usual, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         let (mut random, source) = (Random(seed), Cluster::with_members(1).await);
         let client = source.client(0);
