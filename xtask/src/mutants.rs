@@ -21,7 +21,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Known bugs that are found within a second or two. The full list is run by hand or at night.
 pub(crate) const FAST: &str = "E2a,E3,E4b,E6,E7,E10a,E11c,E17,R1,R2b,R3a,R4,R6a,R9,R12,R13,R14a,\
-                               R15,R18,R20,C7a,D2,D5,D6,D10b,D11,D21";
+                               R15,R18,R20,R22,C7a,D2,D5,D6,D10b,D11,D21";
 
 /// The folder of the patches, from the root of the repository.
 const PATCHES: &str = "testing/mutants";
@@ -205,6 +205,7 @@ impl SourceCopy {
         let mut cargo = self.cargo("test");
         cargo.args(["--no-fail-fast", "--package", "raft-core", "--package", "raft-storage"]);
         cargo.args(["--package", "raft-sim", "--package", "raft-archive"]).env("RAFT_MUTANT", id);
+        cargo.envs([crate::ci::THOROUGH]);
         Ok(cargo)
     }
 

@@ -99,6 +99,7 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("R17b", "LIVE", "A follower truncates a few conflicting entries, never many."),
     mutant("R18", "LIVE RES", "Bytes in flight to a follower stay counted when it is probed."),
     mutant("R20", "DUR LIN", "After a restart committed entries are not applied again."),
+    mutant("R22", "LIVE", "A leader lets its host wait for one answer more than a commit needs."),
     mutant("C1", "LIN", "A new leader serves reads before it knows the commit index."),
     mutant("C2", "LIN", "A read is served before a quorum confirms the leader."),
     mutant("C3", "LIN", "A late answer confirms the newest round."),

@@ -17,6 +17,7 @@ pub(crate) mod event;
 pub(crate) mod group;
 pub(crate) mod habits;
 mod healing;
+mod inputs;
 mod liveness;
 pub(crate) mod machine;
 pub(crate) mod network;
@@ -52,6 +53,7 @@ use crate::workload::Workload;
 pub(crate) use self::client_checks::{HistoryChecker, Search};
 use self::event::Event;
 use self::group::Group;
+use self::inputs::Input;
 use self::machine::{DiskWork, Machine, Stage};
 use self::network::{Network, Packet, machine_of};
 use self::queue::Queue;
@@ -320,6 +322,7 @@ impl Simulation {
             Event::Arrive(packet) => self.arrive(&packet),
             Event::Timer { machine, life, at } => self.timer(machine, life, at),
             Event::Drive { machine, life } => self.on_drive(machine, life),
+            Event::Turn { machine, life, ends } => self.on_turn(machine, life, ends),
             Event::DiskDone { machine, life } => self.disk_done(machine, life),
             Event::Applied { machine, life } => self.application_done(machine, life),
             Event::Ready { machine, life } => self.ready(machine, life),
@@ -538,7 +541,12 @@ impl Simulation {
         }
         let to = packet.to;
         self.record(|| What::Arrived { packet: number, to });
-        self.deliver(machine, &message.expect("it was opened above"))
+        let message = message.expect("it was opened above");
+        if !self.queues_inputs() {
+            return self.deliver(machine, &message);
+        }
+        self.queue_input(machine, Input::Message(message));
+        self.turn_if_open(machine)
     }
 
     pub(crate) fn deliver(&mut self, machine: usize, message: &Message) -> Check {

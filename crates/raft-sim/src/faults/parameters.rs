@@ -286,6 +286,11 @@ impl Parameters {
         interval.is_multiple_of(3).then(|| interval * (2 + interval % 19))
     }
 
+    /// Whether inputs wait behind the gate of the real host. It is derived as the interval above.
+    pub(crate) fn queues_inputs(&self) -> bool {
+        self.think_ns.is_multiple_of(3)
+    }
+
     /// The longest election timeout, in nanoseconds.
     pub(crate) fn election_max_ns(&self) -> u64 {
         // The core wants a maximum above the minimum, and never draws the maximum itself.
@@ -300,6 +305,7 @@ impl Parameters {
         let idle = format!("{:?}", self.idle_heartbeat_ns().map(Duration::from_nanos));
         rows.push(("heartbeat interval of idle groups".to_owned(), idle));
         rows.push(("disks of voters are recorded".to_owned(), self.records_disks.to_string()));
+        rows.push(("inputs wait for each other".to_owned(), self.queues_inputs().to_string()));
         rows.push(("groups".to_owned(), self.groups.to_string()));
         rows.push(("rule of founding".to_owned(), format!("{:?}", self.founding)));
         rows.push(("upgraded from version 0.1".to_owned(), self.upgrades.to_string()));

@@ -104,6 +104,7 @@ impl Simulation {
             // Only commands let time pass, run the state machine and start processes.
             Event::Timer { .. }
             | Event::Drive { .. }
+            | Event::Turn { .. }
             | Event::Applied { .. }
             | Event::Stopped { .. }
             | Event::Start { .. }

@@ -16,6 +16,7 @@ use raft_storage::Answer;
 
 use super::Simulation;
 use super::event::Event;
+use super::inputs::Input;
 use super::network::machine_of;
 use crate::choice::Site;
 use crate::history::{End, Kind};
@@ -253,8 +254,20 @@ impl Simulation {
         ReadMode::Linearizable
     }
 
-    /// Hands the request of a client to the node of a machine.
+    /// Hands the request of a client to the host of a machine.
     pub(super) fn on_request(&mut self, client: usize, ticket: Ticket, machine: usize) -> Check {
+        let current = self.group.clients[client].current.as_ref();
+        let is_write =
+            current.is_some_and(|it| it.ticket == Some(ticket) && it.kind == Kind::Write);
+        if !(is_write && self.queues_inputs()) || self.machines[machine].process().is_none() {
+            return self.pass_request(client, ticket, machine);
+        }
+        self.queue_input(machine, Input::Proposal { client, ticket });
+        self.turn_if_open(machine)
+    }
+
+    /// Hands the request of a client to the node of a machine.
+    pub(super) fn pass_request(&mut self, client: usize, ticket: Ticket, machine: usize) -> Check {
         let life = self.machines[machine].life;
         let payload = self.payload(client);
         let Some(current) = &mut self.group.clients[client].current else { return Ok(()) };

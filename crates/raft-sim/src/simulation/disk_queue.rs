@@ -8,6 +8,7 @@ use raft_storage::{Storage, Written, write};
 use super::Simulation;
 use super::event::Event;
 use super::group::group_id;
+use super::inputs::Input;
 use super::machine::{DiskJob, DiskWork, Machine};
 use crate::coverage::{Phase, Phases};
 use crate::oracle::{Check, Failure, WriteSummary};
@@ -257,6 +258,11 @@ impl Simulation {
                 return Ok(());
             }
             let now = self.machines[machine].clock.at(self.now);
+            if self.queues_inputs() {
+                self.queue_input(machine, Input::Receipt(persisted));
+                self.review_gate(machine);
+                continue;
+            }
             let Some(process) = self.machines[machine].process_mut() else { continue };
             process.raft.handle_persisted(now, persisted);
             given_at.insert(self.group.position, now);

@@ -120,6 +120,7 @@ impl Simulation {
             if !is_busy {
                 self.check_node(machine)?;
                 self.set_timer(machine);
+                self.review_gate(machine);
                 return Ok(());
             }
         }
@@ -159,6 +160,10 @@ impl Simulation {
     }
 
     pub(crate) fn timer(&mut self, machine: usize, life: u64, at: u64) -> Check {
+        // The real host handles its queued inputs before a timeout.
+        if self.queues_inputs() && self.machines[machine].life == life {
+            self.turn(machine)?;
+        }
         let target = &mut self.machines[machine];
         let now = target.clock.at(self.now);
         let is_present = target.life == life;

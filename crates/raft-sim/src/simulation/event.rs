@@ -1,5 +1,6 @@
 //! The events of a simulation, as plain data.
 
+use raft_core::gate::Hold;
 use raft_core::{Chunk, NodeId, SnapshotId, Ticket};
 
 use super::network::{Packet, machine_of};
@@ -11,6 +12,7 @@ pub(crate) enum Event {
     Arrive(Packet),
     Timer { machine: usize, life: u64, at: u64 },
     Drive { machine: usize, life: u64 },
+    Turn { machine: usize, life: u64, ends: Option<Hold> },
     DiskDone { machine: usize, life: u64 },
     Applied { machine: usize, life: u64 },
     Ready { machine: usize, life: u64 },
@@ -47,6 +49,7 @@ impl Event {
             Self::Timer { machine, .. }
             | Self::ChunkTimeout { machine, .. }
             | Self::Drive { machine, .. }
+            | Self::Turn { machine, .. }
             | Self::DiskDone { machine, .. }
             | Self::Applied { machine, .. }
             | Self::Ready { machine, .. }

@@ -16,6 +16,7 @@ use raft_storage::{
 use super::clock::NodeClock;
 use super::event::{ChunkRequest, Event};
 use super::habits::DiskCopy;
+use super::inputs::Inputs;
 use super::pasts::Installation;
 use crate::disk::{Crash, SimDisk};
 use crate::oracle::{Conduct, WriteSummary};
@@ -153,6 +154,7 @@ pub(crate) struct Process {
     /// The time of the valid timer event. Timer events with another time are ignored.
     pub(crate) timer: Option<u64>,
     pub(crate) is_drive_due: bool,
+    pub(crate) inputs: Inputs,
     pub(crate) leading: Leading,
     /// The node's time at its first event since it was last driven.
     pub(crate) touched_at: Time,

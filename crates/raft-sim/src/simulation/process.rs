@@ -14,6 +14,7 @@ use raft_storage::{Applier, FileStorage, IdentifyError, Storage, StorageError, i
 use super::Simulation;
 use super::event::Event;
 use super::group::group_id;
+use super::inputs::Inputs;
 use super::machine::{Host, Leading, Process, Recovering, Stage};
 use crate::choice::Site;
 use crate::coverage::{Fault, Phase, Phases};
@@ -279,6 +280,7 @@ impl Simulation {
             is_applying: false,
             timer: None,
             is_drive_due: false,
+            inputs: Inputs::NONE,
             leading: Leading::Allowed,
             touched_at: now,
             open: BTreeSet::new(),
