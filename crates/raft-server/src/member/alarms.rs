@@ -19,9 +19,12 @@ use crate::store::proposer::{partly_applied, read_refused};
 impl Member {
     /// The alarms that clients raised, each with the member it was raised for; 0 for none.
     fn raised_alarms(&self) -> Vec<(u64, AlarmType)> {
+        if !self.announced.has_alarms() {
+            return Vec::new();
+        }
         let raised = self.announced.flags().into_iter().filter_map(|flag| match flag {
             ClusterFlag::Alarm { member, alarm } => Some((member, alarm)),
-            ClusterFlag::Downgrade { .. } => None,
+            ClusterFlag::Downgrade { .. } | ClusterFlag::Backups { .. } => None,
         });
         raised.collect()
     }

@@ -1,8 +1,8 @@
-//! Flags of the whole cluster: an alarm that a client raised, and an enabled downgrade.
+//! Flags of the whole cluster: alarms that clients raised, a downgrade, and the name of its backups.
 //!
 //! The log stores a flag as the announcement of a fake member, so that members of earlier versions
 //! keep it and pass it on. The fake member is a learner, which no real announcement is. Its only
-//! peer URL is the text of the flag, and its id is the hash of that text.
+//! peer URL is the text of the flag, and its id is a hash of what the flag is about.
 
 use raft_api::etcdserverpb::{self as pb, AlarmType};
 
@@ -15,6 +15,8 @@ pub(crate) enum ClusterFlag {
     Alarm { member: u64, alarm: AlarmType },
     /// A downgrade to this version is enabled.
     Downgrade { version: String },
+    /// The cluster with this id writes this history of backups. It replaces an earlier one.
+    Backups { cluster: String, history: String },
 }
 
 impl ClusterFlag {
@@ -23,6 +25,10 @@ impl ClusterFlag {
         let text = announced.peer_urls.first().filter(|_| announced.is_learner)?;
         if let Some(version) = text.strip_prefix("downgrade ") {
             return Some(Self::Downgrade { version: version.to_owned() });
+        }
+        if let Some(rest) = text.strip_prefix("backups ") {
+            let (cluster, history) = rest.split_once(' ')?;
+            return Some(Self::Backups { cluster: cluster.into(), history: history.into() });
         }
         let (alarm, member) = text.strip_prefix("alarm ")?.split_once(' ')?;
         let member = u64::from_str_radix(member, 16).ok()?;
@@ -41,7 +47,13 @@ impl ClusterFlag {
 
     /// The announcement that clears this flag.
     pub(crate) fn clearing(&self) -> pb::Member {
-        let id = MemberId::of([self.text()], "").get();
+        let is_single = matches!(self, Self::Backups { .. });
+        let subject = if is_single { "backups".to_owned() } else { self.text() };
+        Self::erasing(MemberId::of([subject], "").get())
+    }
+
+    /// The announcement that deletes the one with this id, of a flag or of a real member.
+    pub(crate) fn erasing(id: u64) -> pb::Member {
         pb::Member { id, is_learner: true, ..pb::Member::default() }
     }
 
@@ -49,6 +61,7 @@ impl ClusterFlag {
         match self {
             Self::Alarm { member, alarm } => format!("alarm {} {member:x}", alarm.as_str_name()),
             Self::Downgrade { version } => format!("downgrade {version}"),
+            Self::Backups { cluster, history } => format!("backups {cluster} {history}"),
         }
     }
 }
@@ -67,6 +80,7 @@ mod tests {
                 "alarm CORRUPT ffffffffffffffff",
             ),
             (ClusterFlag::Downgrade { version: "3.5.0".to_owned() }, "downgrade 3.5.0"),
+            (ClusterFlag::Backups { cluster: "c1".into(), history: "h".into() }, "backups c1 h"),
         ] {
             let stored = flag.setting();
             assert_eq!(stored.peer_urls, [text]);
@@ -74,5 +88,11 @@ mod tests {
             let real = pb::Member { is_learner: false, ..stored };
             assert_eq!(ClusterFlag::from_announcement(&real), None);
         }
+    }
+
+    #[test]
+    fn every_history_of_backups_has_the_id_that_version_0_2_reads() {
+        let flag = ClusterFlag::Backups { cluster: "c1".into(), history: "h".into() };
+        assert_eq!(flag.setting().id, MemberId::of(["backups"], "").get());
     }
 }

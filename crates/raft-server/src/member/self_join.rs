@@ -26,6 +26,7 @@ use tokio::time::{sleep, timeout};
 use self::rules::Rules;
 use super::Member;
 use super::backups::peers::Told;
+use super::cluster_flag::ClusterFlag;
 use super::join::{Found, ids_at, must_be_free, other_addresses, probe_all};
 use super::state_machine::announcement;
 use super::transport::member_addresses;
@@ -313,8 +314,7 @@ impl Member {
         self.log.linearizable().await.map_err(partly_applied)?;
         let removed = self.announced.get(id).unwrap_or_default();
         for id in self.join_rules(self.raft.membership().await).former_members(&removed) {
-            let clearing = pb::Member { id, is_learner: true, ..pb::Member::default() };
-            let cleared = self.raft.propose(announcement(&clearing)).await;
+            let cleared = self.raft.propose(announcement(&ClusterFlag::erasing(id))).await;
             cleared.map_err(|error| partly_applied(write_refused(&error)))?;
         }
         Ok(())

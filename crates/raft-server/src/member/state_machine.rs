@@ -58,7 +58,7 @@ pub struct Announced(Arc<Announcements>);
 struct Announcements {
     all: RwLock<BTreeMap<u64, Member>>,
     /// Lets every write check for alarms without taking the lock.
-    has_flags: AtomicBool,
+    has_alarms: AtomicBool,
     has_seed: AtomicBool,
 }
 
@@ -70,10 +70,11 @@ impl Announced {
 
     /// The cluster flags that are set, in no particular order.
     pub(crate) fn flags(&self) -> Vec<ClusterFlag> {
-        if !self.0.has_flags.load(Ordering::Acquire) {
-            return Vec::new();
-        }
         self.0.all.read().values().filter_map(ClusterFlag::from_announcement).collect()
+    }
+
+    pub(crate) fn has_alarms(&self) -> bool {
+        self.0.has_alarms.load(Ordering::Acquire)
     }
 
     /// Whether any member has run with `--backup-url`, even if it has never led.
@@ -127,8 +128,9 @@ impl Announced {
     fn change(&self, change: impl FnOnce(&mut BTreeMap<u64, Member>)) {
         let mut all = self.0.all.write();
         change(&mut all);
-        let has_flags = all.values().any(|member| ClusterFlag::from_announcement(member).is_some());
-        self.0.has_flags.store(has_flags, Ordering::Release);
+        let mut flags = all.values().filter_map(ClusterFlag::from_announcement);
+        let has_alarms = flags.any(|flag| matches!(flag, ClusterFlag::Alarm { .. }));
+        self.0.has_alarms.store(has_alarms, Ordering::Release);
     }
 }
 
@@ -144,7 +146,7 @@ pub fn announcement(member: &Member) -> Bytes {
 /// was never set.
 pub(crate) fn seed(random: u64) -> Bytes {
     let client_urls = vec![format!("seed {random:x}")];
-    announcement(&Member { id: SEED_ID, client_urls, is_learner: true, ..Member::default() })
+    announcement(&Member { client_urls, ..ClusterFlag::erasing(SEED_ID) })
 }
 
 /// Whether a command may use the reserve of a full disk: it makes the store smaller, or an operator

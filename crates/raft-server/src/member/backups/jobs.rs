@@ -3,15 +3,14 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use raft_api::etcdserverpb as pb;
 use raft_archive::{Done, History, Job, Keeper};
 use raft_backup::{Encoder, Header};
 use raft_runtime::{Consistency, SnapshotSource, StateMachine as _, Term};
 
 use super::{Backups, Failure, on_thread};
 use crate::config::PRODUCT_VERSION;
-use crate::config::ids::MemberId;
 use crate::member::Member;
+use crate::member::cluster_flag::ClusterFlag;
 use crate::member::state_machine::{Machine, announcement, seed};
 
 pub(super) async fn run(job: Job, member: Arc<Member>, backups: Arc<Backups>) {
@@ -31,10 +30,8 @@ async fn attempt(job: Job, member: &Arc<Member>, backups: &Arc<Backups>) -> Resu
         Job::Seed => _ = raft.propose(seed(getrandom::u64().map_err(|it| it.to_string())?)).await?,
         Job::Begin { term, millis, cause } => {
             let name = History::new_name(millis, getrandom::u32().map_err(|it| it.to_string())?);
-            // As with a cluster flag, members of earlier versions keep this and pass it on.
-            let (id, label) = flag_of(member);
-            let peer_urls = vec![label + &name];
-            let flag = pb::Member { id, peer_urls, is_learner: true, ..pb::Member::default() };
+            let (cluster, history) = (member.raft_cluster.to_string(), name.clone());
+            let flag = ClusterFlag::Backups { cluster, history }.setting();
             raft.while_leading_in(Term::new(term)).propose(announcement(&flag)).await?;
             member.decisions.record(format!("beginning the history {name} of backups: {cause}"));
         }
@@ -43,15 +40,12 @@ async fn attempt(job: Job, member: &Arc<Member>, backups: &Arc<Backups>) -> Resu
     Ok(())
 }
 
-/// The id of the announcement with the name of the history, and the text before that name.
-fn flag_of(member: &Member) -> (u64, String) {
-    (MemberId::of(["backups"], "").get(), format!("backups {} ", member.raft_cluster))
-}
-
 pub(super) fn history_of(member: &Member) -> Option<String> {
-    let (id, label) = flag_of(member);
-    let text = member.announced.get(id)?.peer_urls.pop()?;
-    text.strip_prefix(&label).filter(|name| History::is_name(name)).map(str::to_owned)
+    member.announced.flags().into_iter().find_map(|flag| {
+        let ClusterFlag::Backups { cluster, history } = flag else { return None };
+        let is_own = cluster == member.raft_cluster.to_string() && History::is_name(&history);
+        is_own.then_some(history)
+    })
 }
 
 /// Freezes the state between two entries, twice because the header needs its length, and stores it.
