@@ -66,6 +66,7 @@ pub(crate) fn run(root: &Path) -> Result<PathBuf, Box<dyn Error>> {
     }
     manuals(root, &tree)?;
     let documents = tree.join("usr/share/doc/raftd");
+    copy_pages(&root.join("docs"), &documents.join("docs"))?;
     fs::write(documents.join("libraries"), libraries::licences(root)?)?;
     fs::write(documents.join("changelog"), changelog(root)?)?;
     compress(&[documents.join("libraries"), documents.join("changelog")])?;
@@ -97,6 +98,20 @@ fn copy(source: &Path, target: &Path) -> Result<(), Box<dyn Error>> {
         Ok(_) => Ok(()),
         Err(error) => Err(format!("{}: {error}", source.display()).into()),
     }
+}
+
+/// Copies the manual, whose pages the errors of the programs name.
+fn copy_pages(source: &Path, target: &Path) -> Result<(), Box<dyn Error>> {
+    for entry in fs::read_dir(source)? {
+        let entry = entry?;
+        let (path, target) = (entry.path(), target.join(entry.file_name()));
+        if path.is_dir() {
+            copy_pages(&path, &target)?;
+        } else if path.extension().is_some_and(|extension| extension == "md") {
+            copy(&path, &target)?;
+        }
+    }
+    Ok(())
 }
 
 /// Manual pages and completions, which the programs make from the definitions of their flags.
