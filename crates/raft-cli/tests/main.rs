@@ -6,3 +6,4 @@ mod logs;
 mod membership;
 mod server;
 mod snapshots;
+mod terminal;

@@ -2,7 +2,14 @@
 //!
 //! Dates, signatures and purposes are not checked here: `authorities.rs` asks `webpki` for them.
 
-use super::der::{BOOLEAN, Element, Elements, INTEGER, OBJECT_ID, SEQUENCE, encode};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::x509::X509Version;
+
+use super::der::{Element, Elements, INTEGER, SEQUENCE, encode};
+
+pub(super) fn parse(certificate: &[u8]) -> Option<X509Certificate<'_>> {
+    Some(x509_parser::parse_x509_certificate(certificate).ok()?.1)
+}
 
 /// The part of a certificate that its issuer has signed.
 pub(super) fn signed_part(certificate: &[u8]) -> Option<Element<'_>> {
@@ -15,23 +22,14 @@ pub(super) fn fields(certificate: &[u8]) -> Option<impl Iterator<Item = Element<
     Some(Elements(signed.content).filter(|field| field.tag != VERSION))
 }
 
-/// The value of the extension with this object id.
-pub(super) fn extension<'a>(certificate: &'a [u8], id: &[u8]) -> Option<&'a [u8]> {
-    let extension =
-        extensions(certificate).find(|extension| extension_id(extension) == Some(id))?;
-    // The flag `critical` may stand between the id and the value.
-    Some(Elements(extension.content).last()?.content)
-}
-
 fn extensions(certificate: &[u8]) -> impl Iterator<Item = Element<'_>> {
     let field = fields(certificate).and_then(|mut all| all.find(|field| field.tag == EXTENSIONS));
     let list = field.and_then(|field| Elements(field.content).next());
     Elements(list.map(|list| list.content).unwrap_or_default())
 }
 
-fn extension_id<'a>(extension: &Element<'a>) -> Option<&'a [u8]> {
-    let id = Elements(extension.content).next().filter(|id| id.tag == OBJECT_ID)?;
-    Some(id.content)
+fn has_id(extension: &Element<'_>, id: &[u8]) -> bool {
+    Elements(extension.content).next().is_some_and(|first| first.content == id)
 }
 
 /// The certificate of an end of a connection in the form that `webpki` reads: version 3, and not
@@ -41,14 +39,15 @@ fn extension_id<'a>(extension: &Element<'a>) -> Option<&'a [u8]> {
 ///
 /// The signature is valid for the original form only.
 pub(super) fn as_end_entity(certificate: &[u8]) -> Option<Vec<u8>> {
-    let has_policies = extension(certificate, POLICIES).is_some();
-    if is_version_3(certificate) && !is_ca(certificate) && !has_policies {
+    let parsed = parse(certificate)?;
+    let has_policies = extensions(certificate).any(|it| has_id(&it, POLICIES));
+    if parsed.version() == X509Version::V3 && !parsed.is_ca() && !has_policies {
         return None;
     }
     let signed = signed_part(certificate)?;
     let signature = Elements(certificate).next()?.content.get(signed.whole.len()..)?;
-    let dropped = [Some(BASIC_CONSTRAINTS), Some(POLICIES)];
-    let kept = extensions(certificate).filter(|it| !dropped.contains(&extension_id(it)));
+    let kept = extensions(certificate)
+        .filter(|it| !has_id(it, BASIC_CONSTRAINTS) && !has_id(it, POLICIES));
     let kept: Vec<_> = kept.map(|extension| extension.whole).collect();
     let kept = encode(EXTENSIONS, &[&encode(SEQUENCE, &kept)]);
     let fields = fields(certificate)?.take(REQUIRED_FIELDS).map(|field| field.whole);
@@ -60,37 +59,16 @@ pub(super) fn as_end_entity(certificate: &[u8]) -> Option<Vec<u8>> {
 /// path (RFC 5280, 4.2.1.3 and 4.2.1.9). A certificate of version 1 has no constraints, and may
 /// sign.
 pub(super) fn may_sign(certificate: &[u8], intermediates: usize) -> bool {
-    let is_issuer = match basic_constraints(certificate) {
-        None => !is_version_3(certificate),
-        Some(constraints) => {
-            let len = constraints.clone().find(|it| it.tag == INTEGER).map(|len| len.content);
-            let is_within = |len: &[u8]| {
-                let zeros = len.iter().take_while(|digit| **digit == 0).count();
-                len.len() - zeros > 1 || intermediates <= len.last().map_or(0, |it| (*it).into())
-            };
-            is_ca(certificate) && len.is_none_or(is_within)
-        }
+    let Some(certificate) = parse(certificate) else { return false };
+    let (Ok(constraints), Ok(usage)) = (certificate.basic_constraints(), certificate.key_usage())
+    else {
+        return false;
     };
-    // A string of bits, whose first byte counts the unused ones.
-    let usage = extension(certificate, KEY_USAGE).and_then(|value| Elements(value).next());
-    let usage = usage.and_then(|usage| usage.content.get(1..)).unwrap_or_default();
-    let is_any = usage.iter().all(|bits| *bits == 0);
-    is_issuer && (is_any || usage[0] & KEY_CERT_SIGN != 0)
-}
-
-fn is_version_3(certificate: &[u8]) -> bool {
-    let first = signed_part(certificate).and_then(|signed| Elements(signed.content).next());
-    first.is_some_and(|version| version.whole == VERSION_3)
-}
-
-fn is_ca(certificate: &[u8]) -> bool {
-    let first = basic_constraints(certificate).and_then(|mut constraints| constraints.next());
-    first.is_some_and(|it| it.tag == BOOLEAN && it.content != [0])
-}
-
-fn basic_constraints(certificate: &[u8]) -> Option<Elements<'_>> {
-    let value = extension(certificate, BASIC_CONSTRAINTS)?;
-    Some(Elements(Elements(value).next()?.content))
+    let is_old = certificate.version() != X509Version::V3;
+    let is_issuer = constraints.map_or(is_old, |it| {
+        it.value.ca && it.value.path_len_constraint.is_none_or(|len| intermediates <= len as usize)
+    });
+    is_issuer && usage.is_none_or(|it| it.value.flags == 0 || it.value.key_cert_sign())
 }
 
 /// Serial number, algorithm, issuer, validity, subject and public key.
@@ -99,10 +77,7 @@ const REQUIRED_FIELDS: usize = 6;
 const VERSION: u8 = 0xa0;
 const VERSION_3: &[u8] = &[VERSION, 3, INTEGER, 1, 2];
 const EXTENSIONS: u8 = 0xa3;
-const KEY_CERT_SIGN: u8 = 0x04;
 
-/// 2.5.29.15
-const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
 /// 2.5.29.19
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
 /// 2.5.29.32
@@ -149,7 +124,7 @@ mod tests {
         assert_eq!(as_end_entity(&ordinary), None);
         let ca = certificate(|it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
         let read = as_end_entity(&ca).unwrap();
-        assert!(is_ca(&ca) && !is_ca(&read));
+        assert!(parse(&ca).unwrap().is_ca() && !parse(&read).unwrap().is_ca());
         let whole = |der| fields(der).unwrap().take(REQUIRED_FIELDS).map(|it| it.whole.to_vec());
         assert!(whole(&ca).eq(whole(&read)));
         assert_eq!(extensions(&ca).count(), extensions(&read).count() + 1);

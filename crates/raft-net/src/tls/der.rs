@@ -1,4 +1,6 @@
-//! Reads and writes DER, as far as certificates and keys need it.
+//! Takes DER apart and puts it together, to rewrite certificates and to read keys.
+
+use x509_parser::asn1_rs::{Any, FromDer as _};
 
 /// One value.
 #[derive(Clone, Copy)]
@@ -18,19 +20,10 @@ impl<'a> Iterator for Elements<'a> {
 
     fn next(&mut self) -> Option<Element<'a>> {
         let input = std::mem::take(&mut self.0);
-        let (&[tag, len], rest) = input.split_first_chunk()?;
-        let (len, rest) = if len < 0x80 {
-            (usize::from(len), rest)
-        } else {
-            let (digits, rest) = rest.split_at_checked(usize::from(len & 0x7f))?;
-            // No certificate has 16 MiB; more digits could overflow.
-            let is_short = matches!(digits.len(), 1..=3);
-            let len = digits.iter().take(3).fold(0, |len, digit| len << 8 | usize::from(*digit));
-            (is_short.then_some(len)?, rest)
-        };
-        let (content, rest) = rest.split_at_checked(len)?;
+        let (rest, value) = Any::from_der(input).ok()?;
         self.0 = rest;
-        Some(Element { tag, content, whole: &input[..input.len() - rest.len()] })
+        let whole = &input[..input.len() - rest.len()];
+        Some(Element { tag: whole[0], content: value.data, whole })
     }
 }
 
@@ -49,7 +42,6 @@ pub(super) fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     whole
 }
 
-pub(super) const BOOLEAN: u8 = 0x01;
 pub(super) const INTEGER: u8 = 0x02;
 pub(super) const OCTET_STRING: u8 = 0x04;
 pub(super) const OBJECT_ID: u8 = 0x06;

@@ -3,48 +3,26 @@
 //! `webpki` matches hosts and addresses, but does not return names. Only certificates with a
 //! verified signature are parsed here; invalid ones have no names.
 
-use super::certificate::{extension, fields};
-use super::der::{Elements, OBJECT_ID};
+use x509_parser::extensions::GeneralName;
+
+use super::certificate::parse;
 
 /// The common name of the subject: the last one, if there are several, as Go takes it.
 pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
-    let subject = fields(certificate)?.nth(SUBJECT)?;
-    let attributes = Elements(subject.content).flat_map(|set| Elements(set.content));
-    let name = attributes.filter_map(|attribute| {
-        let mut parts = Elements(attribute.content);
-        let (id, value) = (parts.next()?, parts.next()?);
-        let is_text = matches!(value.tag, UTF8_STRING | PRINTABLE_STRING | IA5_STRING);
-        (id.tag == OBJECT_ID && id.content == COMMON_NAME && is_text).then_some(value.content)
-    });
-    String::from_utf8(name.last()?.to_vec()).ok()
+    let certificate = parse(certificate)?;
+    let names = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
+    names.last().map(str::to_owned)
 }
 
 /// The hosts and URIs among the subject alternative names, wildcards as they are.
 pub(super) fn texts(certificate: &[u8]) -> impl Iterator<Item = &str> {
-    let names = alternative_names(certificate).unwrap_or_default();
-    let texts = Elements(names).filter(|name| matches!(name.tag, HOST | URI));
-    texts.filter_map(|text| str::from_utf8(text.content).ok())
+    let names = parse(certificate)
+        .and_then(|it| Some(it.subject_alternative_name().ok()??.value.general_names.clone()));
+    names.into_iter().flatten().filter_map(|name| {
+        let (GeneralName::DNSName(text) | GeneralName::URI(text)) = name else { return None };
+        Some(text)
+    })
 }
-
-/// The subject alternative names, one after the other.
-fn alternative_names(certificate: &[u8]) -> Option<&[u8]> {
-    Some(Elements(extension(certificate, ALTERNATIVE_NAMES)?).next()?.content)
-}
-
-/// The place of the subject among the fields: after serial number, algorithm, issuer and validity.
-const SUBJECT: usize = 4;
-
-const UTF8_STRING: u8 = 0x0c;
-const PRINTABLE_STRING: u8 = 0x13;
-const IA5_STRING: u8 = 0x16;
-/// A host and a URI, with their tags in the context of names.
-const HOST: u8 = 0x82;
-const URI: u8 = 0x86;
-
-/// 2.5.4.3
-const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
-/// 2.5.29.17
-const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 
 #[cfg(test)]
 mod tests {

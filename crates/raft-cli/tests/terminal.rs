@@ -1,0 +1,41 @@
+//! Passwords that a user types at a terminal.
+
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::process::{Command, Stdio};
+
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+use rustix::termios::{LocalModes, tcgetattr};
+use tokio::task::spawn_blocking;
+
+use crate::server::Server;
+
+#[tokio::test]
+async fn typed_passwords_are_compared_and_not_shown() {
+    let server = Server::start().await;
+    let mut keyboard = File::from(openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap());
+    grantpt(&keyboard).and_then(|()| unlockpt(&keyboard)).unwrap();
+    let name = ptsname(&keyboard, Vec::new()).unwrap().into_string().unwrap();
+    let terminal = File::options().read(true).write(true).open(name).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_raftctl"));
+    command.env_clear().args(["--endpoints", &server.endpoint(), "user", "add", "ann"]);
+    command.stdin(terminal.try_clone().unwrap()).stderr(Stdio::piped());
+    let typing = spawn_blocking(move || {
+        let has_echo = || tcgetattr(&terminal).unwrap().local_modes.contains(LocalModes::ECHO);
+        let mut child = command.spawn().unwrap();
+        while has_echo() {
+            assert_eq!(child.try_wait().unwrap(), None, "it has asked for no password");
+            std::thread::yield_now();
+        }
+        keyboard.write_all(b"s3cret\ns3cret too\n").unwrap();
+        let errors = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+        assert!(errors.starts_with("Password of ann: \nType password of ann again"), "{errors}");
+        assert!(errors.contains("the passwords do not match"), "{errors}");
+        assert!(has_echo());
+        (&terminal).write_all(b"end").unwrap();
+        let mut shown = [0; 3];
+        keyboard.read_exact(&mut shown).unwrap();
+        assert_eq!(&shown, b"end");
+    });
+    typing.await.unwrap();
+}
