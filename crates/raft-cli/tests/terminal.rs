@@ -23,13 +23,17 @@ async fn typed_passwords_are_compared_and_not_shown() {
     let typing = spawn_blocking(move || {
         let has_echo = || tcgetattr(&terminal).unwrap().local_modes.contains(LocalModes::ECHO);
         let mut child = command.spawn().unwrap();
-        while has_echo() {
-            assert_eq!(child.try_wait().unwrap(), None, "it has asked for no password");
-            std::thread::yield_now();
+        for (prompt, typed) in [
+            ("Password of ann: ", "a\tb\n"),
+            ("\nType password of ann again for confirmation: ", "ab\n"),
+        ] {
+            let mut printed = vec![0; prompt.len()];
+            child.stderr.as_mut().unwrap().read_exact(&mut printed).unwrap();
+            assert_eq!(printed, prompt.as_bytes());
+            assert!(!has_echo(), "a script may answer at once");
+            keyboard.write_all(typed.as_bytes()).unwrap();
         }
-        keyboard.write_all(b"s3cret\ns3cret too\n").unwrap();
         let errors = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
-        assert!(errors.starts_with("Password of ann: \nType password of ann again"), "{errors}");
         assert!(errors.contains("the passwords do not match"), "{errors}");
         assert!(has_echo());
         (&terminal).write_all(b"end").unwrap();

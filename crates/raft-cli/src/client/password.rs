@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, IsTerminal as _, Read as _, Write as _};
 
-use rpassword::{ConfigBuilder, read_password_with_config};
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use crate::client::User;
 use crate::input::{InputError, without_bom};
@@ -10,27 +10,16 @@ use crate::output::eprint_line;
 
 /// Asks for a password: one line of the input, without its end.
 pub(crate) fn ask(prompt: &str, input: &mut dyn BufRead) -> Result<String, InputError> {
-    if !io::stdin().is_terminal() {
-        return read(input);
+    let quiet = EchoOff::begin();
+    if quiet.is_some() {
+        print_prompt(prompt);
     }
-    // A closed standard error is not a failure.
-    let _ = io::stderr().write_all(prompt.as_bytes());
-    let typed_at = |path| {
-        read_password_with_config(
-            ConfigBuilder::new().input_file_path(path).output_discard().build(),
-        )
-    };
-    // After `sudo -u`, the terminal can be opened only under its second name.
-    let typed = match typed_at("/dev/stdin") {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => typed_at("/dev/tty"),
-        typed => typed,
-    };
-    // The terminal did not echo the user's newline.
-    eprint_line(format_args!(""));
-    typed.map_err(|error| {
-        let remedy = "type the password at a terminal of this user, or pass it through a pipe";
-        InputError::Read(io::Error::new(error.kind(), format!("{error}; {remedy}")))
-    })
+    let line = read(input);
+    if quiet.is_some() {
+        // The terminal did not echo the user's newline.
+        print_prompt("\n");
+    }
+    line
 }
 
 /// Returns the user and its password, as etcdctl does. With a `password` that is not empty, all of
@@ -97,6 +86,31 @@ fn first_word(line: &str) -> String {
         ));
     }
     first.to_owned()
+}
+
+fn print_prompt(text: &str) {
+    // A closed standard error is not a failure.
+    let _ = io::stderr().lock().write_all(text.as_bytes());
+}
+
+/// Turns off the echo of the terminal until it is dropped.
+struct EchoOff(Termios);
+
+impl EchoOff {
+    fn begin() -> Option<Self> {
+        let before = io::stdin().is_terminal().then(|| tcgetattr(io::stdin()).ok()).flatten()?;
+        let mut quiet = before.clone();
+        quiet.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(io::stdin(), OptionalActions::Flush, &quiet).ok()?;
+        Some(Self(before))
+    }
+}
+
+impl Drop for EchoOff {
+    fn drop(&mut self) {
+        // An error is ignored, because a terminal that is gone needs no echo.
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
+    }
 }
 
 /// The limit of a line with a password: far more than the 72 bytes that a server accepts.
