@@ -3,6 +3,7 @@
 //! `webpki` matches hosts and addresses, but does not return names. Only certificates with a
 //! verified signature are parsed here; invalid ones have no names.
 
+use x509_parser::asn1_rs::Tag;
 use x509_parser::extensions::GeneralName;
 
 use super::certificate::parse;
@@ -10,8 +11,15 @@ use super::certificate::parse;
 /// The common name of the subject: the last one, if there are several, as Go takes it.
 pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
     let certificate = parse(certificate)?;
-    let names = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
-    names.last().map(str::to_owned)
+    let name = certificate.subject().iter_common_name().last()?;
+    match name.attr_value().tag() {
+        Tag::T61String => Some(name.as_slice().iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let (units, []) = name.as_slice().as_chunks() else { return None };
+            String::from_utf16(&Vec::from_iter(units.iter().copied().map(u16::from_be_bytes))).ok()
+        }
+        _ => name.as_str().ok().map(str::to_owned),
+    }
 }
 
 /// The hosts and URIs among the subject alternative names, wildcards as they are.
@@ -48,6 +56,24 @@ mod tests {
         assert_eq!(common_name(&whole).as_deref(), Some("zoë"));
         let expected = ["h1.example.org", "spiffe://a/n1", "spiffe://a/n2"];
         assert_eq!(texts(&whole).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn the_last_common_name_counts_in_every_encoding() {
+        let name_of = |tag, bytes: &[u8]| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, "root");
+            let second = DnType::CustomDnType(vec![2, 5, 4, 3]);
+            params.distinguished_name.push(second, "....");
+            let mut der = params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec();
+            let subject = der.windows(6).rposition(|it| it == b"\x0c\x04....").unwrap();
+            der[subject..subject + 6].copy_from_slice(&[&[tag, 4], bytes].concat());
+            common_name(&der)
+        };
+        assert_eq!(name_of(0x13, b"anna").as_deref(), Some("anna"));
+        assert_eq!(name_of(0x14, b"j\xf6rg").as_deref(), Some("jörg"));
+        assert_eq!(name_of(0x1e, b"\0b\0o").as_deref(), Some("bo"));
+        assert_eq!(name_of(0x0c, b"j\xf6rg"), None);
     }
 
     /// Truncated certificates and flipped bits cause no panic.
