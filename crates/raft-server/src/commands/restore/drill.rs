@@ -70,7 +70,10 @@ impl DrillOptions {
             "the revisions are right; version 0.2 recorded no hash of the commands"
         };
         let state = compared.map_or_else(
-            || "the full backup has its hash; no usable older files lead to it".to_owned(),
+            || {
+                "the full backup has its hash; it is the first one, or no older files lead to it"
+                    .to_owned()
+            },
             |(full, hash)| {
                 format!(
                     "a replay to revision {} gives the recorded hash {hash:016x}",

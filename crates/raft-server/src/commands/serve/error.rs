@@ -138,7 +138,7 @@ pub enum ServeError {
     /// This member was removed from its cluster.
     #[error(
         "this member was removed from the cluster; to add it again, move its data directory away, \
-         run raftctl member add, and start it with --initial-cluster-state=existing"
+         run raftctl member add, and start it with --initial-cluster-state=auto or existing"
     )]
     Removed,
 }
