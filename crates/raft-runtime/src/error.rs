@@ -408,7 +408,8 @@ impl fmt::Display for StartError {
             Self::ForeignDisk { disk, node, cluster } => write!(
                 f,
                 "this disk belongs to {disk}, but the configuration says {node} of cluster \
-                 {cluster}: use the data directory of this node, or an empty one"
+                 {cluster}: use the data directory of this node, or an empty one, which a \
+                 bootstrap always needs"
             ),
             Self::Snapshot(what) => write!(f, "cannot restore the state machine: {what}"),
             Self::Types(difference) => write!(

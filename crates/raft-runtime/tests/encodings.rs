@@ -10,8 +10,8 @@ use std::path::Path;
 
 use raft_runtime::Consistency::Linearizable;
 use raft_runtime::{
-    Encoding, FileStorage, Loopback, Outcome, Raft, RaftConfig, Replicated, StartError, State,
-    Trouble, WriteError, check_types,
+    Encoding, FileStorage, Loopback, MemoryStorage, Outcome, Raft, RaftConfig, Replicated,
+    SessionTag, StartError, State, Trouble, TypedStateMachine, WriteError, check_types,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -257,4 +257,37 @@ async fn a_group_keeps_its_encoding_and_the_check_of_types_knows_the_limits_of_t
     let error = check_types::<Document<false>>(&file).unwrap_err().to_string();
     assert!(error.starts_with("state? needs field names"), "{error}");
     check_types::<Document<true>>(&file).unwrap();
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Words(Vec<String>);
+
+impl State for Words {
+    type Command = String;
+    type Answer = usize;
+    fn apply(&mut self, word: String) -> usize {
+        self.0.push(word);
+        self.0.len()
+    }
+}
+
+#[tokio::test]
+async fn bytes_that_are_no_command_are_refused_on_every_way_into_the_log() {
+    let node = Raft::builder(RaftConfig::new(1, vec![])).storage(MemoryStorage::new());
+    let words = node.transport(Loopback::network().join()).replicate(Words::default()).unwrap();
+    let (raft, wrong) = (words.raft(), &b"\x7fshort"[..]);
+    let right = TypedStateMachine::<Words>::command(&"first".to_owned());
+    let session = raft.open_session().await.unwrap();
+    let tag = SessionTag { client: session.client(), serial: 9, answered: 0 };
+    let mut results = raft.propose_all([right.clone(), wrong.into()]).await;
+    results.extend([raft.propose(wrong).await, raft.propose_at_leader(wrong).await]);
+    results.extend([session.propose(wrong).await, raft.propose_marked(tag, wrong).await]);
+    for result in results {
+        assert!(matches!(result, Err(WriteError::UnreadableCommand { .. })), "{result:?}");
+    }
+    assert_eq!(TypedStateMachine::<Words>::answer(&raft.propose(right).await.unwrap()), Ok(1));
+    for _ in 0..2 {
+        assert_eq!(words.propose_marked(tag, "second".to_owned()).await, Ok(2));
+    }
+    raft.shutdown().await;
 }

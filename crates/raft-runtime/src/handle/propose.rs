@@ -70,6 +70,7 @@ impl Future for Proposing<'_> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         if matches!(this.step, Step::New) {
+            this.raft.check(&this.command)?;
             this.step = this.begin(context);
             if matches!(this.step, Step::First(..)) {
                 return Poll::Pending;
@@ -126,6 +127,7 @@ impl Raft {
     /// release before 0.2.0. Otherwise as [`propose`](Self::propose), without its retries.
     pub async fn propose_at_leader(&self, command: impl Into<Bytes>) -> Result<Bytes, WriteError> {
         let (command, after) = (command.into(), self.operation_timeout);
+        self.check(&command)?;
         let leader = self.leader().ok_or(WriteError::NoLeader)?;
         if leader == self.id() || self.leader_term.is_some() {
             return self.propose(command).await;

@@ -52,6 +52,9 @@ impl Raft {
     }
 
     async fn submit_all(&self, commands: Vec<Bytes>) -> Vec<Result<Bytes, WriteError>> {
+        if let Err(error) = commands.iter().try_for_each(|command| self.check(command)) {
+            return vec![Err(error); commands.len()];
+        }
         let deadline = self.deadline();
         let mut results = Vec::with_capacity(commands.len());
         let error = loop {

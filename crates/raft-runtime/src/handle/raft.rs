@@ -15,6 +15,7 @@ use raft_storage::{Applier, Discarded, Query};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::driver::knowledge::CheckCommand;
 use crate::driver::running::Running;
 use crate::error::{Halted, ReadError, WriteError};
 use crate::handle::events::Events;
@@ -61,6 +62,8 @@ pub struct Raft {
     pub(crate) waits_for_admission: bool,
     /// Proposals are refused unless this node is the leader in this term.
     pub(crate) leader_term: Option<Term>,
+    /// Set if the state machine has types, and the bytes of commands are not known to fit them.
+    pub(crate) check_command: Option<CheckCommand>,
 }
 
 impl Consistency {
@@ -77,8 +80,19 @@ impl Consistency {
 
 impl Raft {
     /// Creates a handle on a running group.
-    pub(crate) const fn new(node: Arc<Running>, operation_timeout: Duration) -> Self {
-        Self { node, operation_timeout, waits_for_admission: true, leader_term: None }
+    pub(crate) fn new(node: Arc<Running>, operation_timeout: Duration) -> Self {
+        let check_command = node.types.map(|types| types.check_command);
+        Self {
+            node,
+            operation_timeout,
+            waits_for_admission: true,
+            leader_term: None,
+            check_command,
+        }
+    }
+
+    pub(super) fn check(&self, command: &[u8]) -> Result<(), WriteError> {
+        self.check_command.map_or(Ok(()), |check| check(command))
     }
 
     /// The id of this node.

@@ -161,6 +161,8 @@ impl Raft {
         } else if tag.serial == 0 && !command.is_empty() {
             let reason = "its tag has the serial 0, which ends a session: count from 1".to_owned();
             return Err(WriteError::UnreadableCommand { reason });
+        } else if tag.serial > 0 {
+            self.check(&command)?;
         }
         let payload = Payload::in_session(tag, command);
         Ok(self.submit(payload, Instant::now(), true).await?.bytes)
@@ -168,9 +170,10 @@ impl Raft {
 }
 
 impl Session {
-    /// Returns a clone of this session that uses the given handle and its time limit.
+    /// Returns a clone of this session that uses the given handle and its time limit. It does not
+    /// check commands, because a typed handle has read them back already.
     pub(crate) fn through(&self, raft: &Raft) -> Self {
-        Self { raft: raft.clone(), ..self.clone() }
+        Self { raft: Raft { check_command: None, ..raft.clone() }, ..self.clone() }
     }
 
     /// The id of the session: a random number below 2^53, which no other group or history has.
@@ -231,6 +234,7 @@ impl Request {
     /// [`WriteError`]. Unless the session ended, the request can be sent again.
     pub async fn send(&self) -> Result<Bytes, WriteError> {
         let Session { raft, client, serials } = &self.session;
+        raft.check(&self.command)?;
         let requested_at = Instant::now();
         let deadline = raft.deadline_from(requested_at);
         let in_window = timeout_at(deadline, serials.wait_for_window(self.serial)).await;

@@ -144,6 +144,17 @@ impl Format {
         })
     }
 
+    /// Fails for the bytes of a caller that [`read_command`](Self::read_command) would fail for.
+    pub(super) fn check<C: Serialize + DeserializeOwned>(
+        self,
+        bytes: &[u8],
+    ) -> Result<(), WriteError> {
+        self.dropping_below(0).read::<C>(bytes).map(drop).map_err(|reason| {
+            let reason = format!("{reason}; propose it through the typed handle");
+            WriteError::UnreadableCommand { reason }
+        })
+    }
+
     pub(super) fn write_answer<A: Serialize + DeserializeOwned>(self, answer: A) -> Bytes {
         let bytes = self.write_checked::<A>(answer);
         bytes.unwrap_or_else(|reason| [NO_ANSWER, reason.as_bytes()].concat().into())

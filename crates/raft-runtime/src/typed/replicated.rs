@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use raft_core::Term;
+use raft_core::{SessionTag, Term};
 use tokio::time::timeout_at;
 
 use crate::error::{ReadError, StartError, WriteError};
@@ -104,6 +104,21 @@ impl<S: State> Replicated<S> {
         Self { raft, ..self.clone() }.propose(command).await
     }
 
+    /// Proposes a command of a remote client, as [`Raft::propose_marked`] does. A repeated tag gets
+    /// the first answer, through any node.
+    ///
+    /// # Errors
+    ///
+    /// As [`Raft::propose_marked`].
+    pub async fn propose_marked(
+        &self,
+        tag: SessionTag,
+        command: S::Command,
+    ) -> Result<S::Answer, WriteError> {
+        let command = TypedStateMachine::<S>::try_command(&command)?;
+        TypedStateMachine::<S>::answer(&self.raft.propose_marked(tag, command).await?)
+    }
+
     /// Waits until `look` finds something in the state of this node, and returns it. `look` is
     /// called after each command, so keep it short. There is no time limit.
     ///
@@ -184,8 +199,8 @@ impl<S: State> Replicated<S> {
         Self { raft: self.raft.while_leading_in(term), ..self.clone() }
     }
 
-    /// The untyped handle: status, membership, shutdown. Commands proposed through it must be
-    /// encoded with [`TypedStateMachine::command`].
+    /// The untyped handle: status, membership, shutdown. It refuses commands that are not encoded
+    /// as by [`TypedStateMachine::command`].
     pub const fn raft(&self) -> &Raft {
         &self.raft
     }

@@ -72,6 +72,8 @@ impl GroupHost {
 
 impl<D: Database> ReplicatedDatabase<D> {
     fn new(raft: Raft, slot: Weak<Slot<D>>) -> Self {
+        let check = |bytes: &[u8]| DatabaseStateMachine::<D>::FORMAT.check::<D::Command>(bytes);
+        let raft = Raft { check_command: Some(check), ..raft };
         Self { raft, slot, proposer: Proposer::default(), reads: Semaphore::new(READS_MAX).into() }
     }
 

@@ -118,7 +118,8 @@ pub struct TypedStateMachine<S> {
 type Part<S> = (u64, u64, S);
 
 impl<S: State> TypedStateMachine<S> {
-    const FORMAT: Format = Format::new(S::ENCODING, S::VERSION).dropping_below(S::CONVERTS_BELOW);
+    pub(super) const FORMAT: Format =
+        Format::new(S::ENCODING, S::VERSION).dropping_below(S::CONVERTS_BELOW);
 
     /// Creates a state machine with this initial state, which must be the same on every node.
     pub fn new(state: S) -> Self {
@@ -153,7 +154,11 @@ impl<S: State> TypedStateMachine<S> {
     }
 
     /// Decodes the answer to a command.
-    pub(crate) fn answer(bytes: &[u8]) -> Result<S::Answer, WriteError> {
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError::UnreadableAnswer`]; the command has taken effect.
+    pub fn answer(bytes: &[u8]) -> Result<S::Answer, WriteError> {
         Self::FORMAT.read_answer(bytes)
     }
 
