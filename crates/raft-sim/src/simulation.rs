@@ -545,7 +545,7 @@ impl Simulation {
         if !self.queues_inputs() {
             return self.deliver(machine, &message);
         }
-        self.queue_input(machine, Input::Message(message));
+        self.queue_input(machine, Input::Message(Box::new(message)));
         self.turn_if_open(machine)
     }
 

@@ -16,7 +16,8 @@ pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
         Tag::T61String => Some(name.as_slice().iter().copied().map(char::from).collect()),
         Tag::BmpString => {
             let (units, []) = name.as_slice().as_chunks() else { return None };
-            String::from_utf16(&Vec::from_iter(units.iter().copied().map(u16::from_be_bytes))).ok()
+            let units = units.iter().copied().map(u16::from_be_bytes);
+            char::decode_utf16(units).map(Result::ok).collect()
         }
         _ => name.as_str().ok().map(str::to_owned),
     }

@@ -1,4 +1,4 @@
-//! Flags of the whole cluster: alarms that clients raised, a downgrade, and the name of its backups.
+//! Flags of the whole cluster: alarms of clients, a downgrade, and the name of its backups.
 //!
 //! The log stores a flag as the announcement of a fake member, so that members of earlier versions
 //! keep it and pass it on. The fake member is a learner, which no real announcement is. Its only

@@ -27,7 +27,7 @@ impl Inputs {
 }
 
 pub(super) enum Input {
-    Message(Message),
+    Message(Box<Message>),
     Receipt(Persisted),
     Proposal { client: usize, ticket: Ticket },
 }
