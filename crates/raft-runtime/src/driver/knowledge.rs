@@ -11,7 +11,7 @@ use raft_storage::operations::{Catalog, Fact};
 use tokio::time::Instant;
 
 use crate::driver::disk_thread::Disk;
-use crate::error::{StartError, WriteError};
+use crate::error::StartError;
 use crate::lock::Mutex;
 
 #[derive(Debug, Default)]
@@ -33,11 +33,7 @@ pub(crate) struct Types {
     pub(crate) compare_stored: CompareStored,
     /// What this program would misread of a peer with that description, with or without its state.
     pub(crate) difference: fn(&[u8], bool) -> Option<String>,
-    pub(crate) check_command: CheckCommand,
 }
-
-/// Refuses bytes that the state machine could not read, because they would stop every node.
-pub(crate) type CheckCommand = fn(&[u8]) -> Result<(), WriteError>;
 
 /// Rejects stored data of other types. Describes those of the data, which may have variants that
 /// the program has given up.

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::driver::knowledge::Knowledge;
 use crate::driver::knowledge::Types;
-use crate::error::End;
+use crate::error::{End, WriteError};
 use crate::metrics::Metrics;
 use crate::shared::group_state::Shared;
 use crate::shared::input_queue::InputQueue;
@@ -30,10 +30,14 @@ pub(crate) struct Running {
     pub(crate) copies: Arc<Copies>,
     pub(crate) knowledge: Arc<Knowledge>,
     pub(crate) types: Option<&'static Types>,
+    pub(crate) check_command: Option<CheckCommand>,
     /// The description of the types of its data.
     pub(crate) stored_types: bytes::Bytes,
     pub(crate) allows_downgrade: bool,
 }
+
+/// Refuses bytes that the state machine could not read, because they would stop every node.
+pub(crate) type CheckCommand = fn(&[u8]) -> Result<(), WriteError>;
 
 /// Time limits derived from the configuration, and the sampling of traces.
 #[derive(Clone, Copy, Debug)]

@@ -26,7 +26,8 @@ impl Raft {
     /// The commands are no transaction: each has its own entry and its own result, and commands of
     /// other callers may come between them. Those that are applied are applied in the given order.
     /// So a command that a full queue refuses is not tried again if a later one was accepted. The
-    /// time limit holds for the whole call.
+    /// time limit holds for the whole call. If a typed state could not read one of the commands,
+    /// all are refused.
     ///
     /// ```
     /// # use raft_runtime::{InMemoryStateMachine, Loopback, MemoryStorage, Raft, RaftConfig};

@@ -15,8 +15,7 @@ use raft_storage::{Applier, Discarded, Query};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::driver::knowledge::CheckCommand;
-use crate::driver::running::Running;
+use crate::driver::running::{CheckCommand, Running};
 use crate::error::{Halted, ReadError, WriteError};
 use crate::handle::events::Events;
 use crate::metrics::Metrics;
@@ -81,7 +80,7 @@ impl Consistency {
 impl Raft {
     /// Creates a handle on a running group.
     pub(crate) fn new(node: Arc<Running>, operation_timeout: Duration) -> Self {
-        let check_command = node.types.map(|types| types.check_command);
+        let check_command = node.check_command;
         Self {
             node,
             operation_timeout,

@@ -155,17 +155,29 @@ impl Raft {
         command: impl Into<Bytes>,
     ) -> Result<Bytes, WriteError> {
         let command = command.into();
+        // With the serial 0 and no command, a remote client ends its session.
+        if tag.serial == 0 && command.is_empty() && tag.client != Index::ZERO {
+            let end = Payload::in_session(tag, command);
+            return Ok(self.submit(end, Instant::now(), true).await?.bytes);
+        }
+        self.check(&command)?;
+        self.submit_marked(tag, command).await
+    }
+
+    /// Proposes a command that the state machine can read, and which may have no bytes.
+    pub(crate) async fn submit_marked(
+        &self,
+        tag: SessionTag,
+        command: Bytes,
+    ) -> Result<Bytes, WriteError> {
         // The log would take these for the start or the end of a session.
         if tag.client == Index::ZERO {
             return Err(WriteError::NoSession);
-        } else if tag.serial == 0 && !command.is_empty() {
+        } else if tag.serial == 0 {
             let reason = "its tag has the serial 0, which ends a session: count from 1".to_owned();
             return Err(WriteError::UnreadableCommand { reason });
-        } else if tag.serial > 0 {
-            self.check(&command)?;
         }
-        let payload = Payload::in_session(tag, command);
-        Ok(self.submit(payload, Instant::now(), true).await?.bytes)
+        Ok(self.submit(Payload::in_session(tag, command), Instant::now(), true).await?.bytes)
     }
 }
 
@@ -236,6 +248,9 @@ impl Request {
         let Session { raft, client, serials } = &self.session;
         raft.check(&self.command)?;
         let requested_at = Instant::now();
+        if !raft.waits_for_admission && self.serial - serials.answered() > serials.window {
+            return Err(WriteError::Overloaded);
+        }
         let deadline = raft.deadline_from(requested_at);
         let in_window = timeout_at(deadline, serials.wait_for_window(self.serial)).await;
         in_window.map_err(|_| WriteError::Overloaded)?;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::driver::group_loop::GroupLoop;
 use crate::driver::knowledge::Types;
 use crate::driver::registry::Typed;
+use crate::driver::running::CheckCommand;
 use crate::driver::snapshot_thread::GroupQueue;
 use crate::error::{End, Halted, StartError};
 use crate::handle::raft::Raft;
@@ -34,6 +35,7 @@ pub struct GroupBuilder {
     pub(super) applier: Option<NewApplier>,
     pub(crate) database: Option<OwnData>,
     pub(crate) types: Option<&'static Types>,
+    pub(crate) check_command: Option<CheckCommand>,
     pub(crate) application_version: u32,
     pub(crate) make_typed: Option<MakeTyped>,
     /// Why the state machine that was given cannot run.
@@ -51,7 +53,7 @@ impl GroupBuilder {
     /// Sets the state machine of the group. Required.
     pub fn state_machine(mut self, machine: impl StateMachine) -> Self {
         self.applier = Some(Box::new(|| Applier::new(machine)));
-        self.database = None;
+        (self.database, self.check_command) = (None, None);
         self
     }
 
@@ -84,7 +86,7 @@ impl GroupBuilder {
         let log = host.with_storage(move |storage| read_log(storage, id, types))??;
         let none: [(u64, Bytes); 0] = [];
         let mut settings = host.inner.settings.clone();
-        settings.types = types;
+        (settings.types, settings.check_command) = (types, self.check_command);
         settings.config = settings.config.with_group(none);
         settings.application_version = settings.application_version.max(application_version);
         let mut recovered = recover(&resources.opened, log, state, &settings.config)?;
@@ -125,6 +127,7 @@ impl GroupHost {
             applier: None,
             database: None,
             types: None,
+            check_command: None,
             application_version: 0,
             make_typed: None,
             refusal: None,

@@ -15,6 +15,7 @@ use crate::driver::executor::Executor;
 use crate::driver::group_loop::GroupLoop;
 use crate::driver::knowledge::Types;
 use crate::driver::registry::Registry;
+use crate::driver::running::CheckCommand;
 use crate::error::{End, Halted, StartError};
 use crate::handle::membership::leader_requests;
 use crate::handle::raft::Raft;
@@ -72,6 +73,7 @@ pub(crate) struct GroupSettings {
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     pub(crate) logs_troubles: bool,
     pub(crate) types: Option<&'static Types>,
+    pub(crate) check_command: Option<CheckCommand>,
 }
 
 impl Builder {
@@ -88,6 +90,7 @@ impl Builder {
             uses_reserve: None,
             logs_troubles: true,
             types: None,
+            check_command: None,
         };
         Self {
             settings,

@@ -212,6 +212,7 @@ impl Resources {
             copies: Arc::clone(&self.opened.copies),
             knowledge: Arc::clone(&self.registry.knowledge),
             types: settings.types,
+            check_command: settings.check_command,
             stored_types: self.registry.knowledge.share_types(stored_types.into()),
             allows_downgrade: settings.config.allows_downgrade(),
         }

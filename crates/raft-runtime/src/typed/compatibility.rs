@@ -17,7 +17,7 @@ use crate::driver::knowledge::{CompareStored, Types};
 use crate::error::StartError;
 use crate::lock::Mutex;
 use crate::typed::schema::Shape;
-use crate::typed::state::{State, TypedStateMachine};
+use crate::typed::state::State;
 
 /// The types of a state, for a node that compares its disk with them in this way.
 pub(crate) const fn types_of<S: State>(compare_stored: CompareStored) -> Types {
@@ -28,8 +28,7 @@ pub(crate) const fn types_of<S: State>(compare_stored: CompareStored) -> Types {
         }
         theirs.difference_of_peers(&Shape::of::<S>().0)
     };
-    let check_command = |bytes: &[u8]| TypedStateMachine::<S>::FORMAT.check::<S::Command>(bytes);
-    Types { id: TypeId::of::<S>, compare_stored, difference, check_command }
+    Types { id: TypeId::of::<S>, compare_stored, difference }
 }
 
 /// Compares the types of this program with the stored description of the types that the log and the

@@ -44,7 +44,9 @@ impl GroupBuilder {
         self.types = Some(const { &types_of::<S>(compare_group_types::<S>) });
         self.application_version = S::VERSION;
         self.make_typed = Some(Box::new(|raft| Arc::new(Replicated::new(raft, shared))));
-        self.state_machine(state)
+        let mut group = self.state_machine(state);
+        group.check_command = Some(TypedStateMachine::<S>::check_command);
+        group
     }
 
     /// Starts the group with `state` as its state machine, as [`state`](Self::state) and

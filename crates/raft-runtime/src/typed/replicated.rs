@@ -70,6 +70,7 @@ impl Builder {
     /// program with an incompatible `S` or `S::Command`, or if `state` cannot be encoded.
     pub fn replicate<S: State>(mut self, state: S) -> Result<Replicated<S>, StartError> {
         self.settings.types = Some(const { &types_of::<S>(compare_types::<S>) });
+        self.settings.check_command = Some(TypedStateMachine::<S>::check_command);
         TypedStateMachine::check_initial(&state)?;
         let state = TypedStateMachine::new(state);
         let raft = self.application_version(S::VERSION).state_machine(state.clone()).start()?;
@@ -116,7 +117,7 @@ impl<S: State> Replicated<S> {
         command: S::Command,
     ) -> Result<S::Answer, WriteError> {
         let command = TypedStateMachine::<S>::try_command(&command)?;
-        TypedStateMachine::<S>::answer(&self.raft.propose_marked(tag, command).await?)
+        TypedStateMachine::<S>::answer(&self.raft.submit_marked(tag, command).await?)
     }
 
     /// Waits until `look` finds something in the state of this node, and returns it. `look` is

@@ -36,11 +36,12 @@ impl Builder {
     ///
     /// As [`start`](Self::start).
     pub fn replicate_database<D: Database, E: Into<FatalError>>(
-        self,
+        mut self,
         open: impl Fn() -> Result<D, E> + Send + Sync + 'static,
     ) -> Result<ReplicatedDatabase<D>, StartError> {
         let machine = DatabaseStateMachine::new(open);
         let slot = machine.slot();
+        self.settings.check_command = Some(check_command::<D>);
         let raft = self.application_version(D::VERSION).state_machine(machine).start()?;
         Ok(ReplicatedDatabase::new(raft, slot))
     }
@@ -56,10 +57,15 @@ impl GroupBuilder {
         let (machine, data) = DatabaseStateMachine::new(open).on_host();
         let slot = machine.slot();
         self = self.state_machine(machine);
+        self.check_command = Some(check_command::<D>);
         (self.database, self.application_version) = (Some(data), D::VERSION);
         self.make_typed = Some(Box::new(|raft| Arc::new(ReplicatedDatabase::new(raft, slot))));
         self
     }
+}
+
+fn check_command<D: Database>(bytes: &[u8]) -> Result<(), WriteError> {
+    DatabaseStateMachine::<D>::FORMAT.check::<D::Command>(bytes)
 }
 
 impl GroupHost {
@@ -72,8 +78,6 @@ impl GroupHost {
 
 impl<D: Database> ReplicatedDatabase<D> {
     fn new(raft: Raft, slot: Weak<Slot<D>>) -> Self {
-        let check = |bytes: &[u8]| DatabaseStateMachine::<D>::FORMAT.check::<D::Command>(bytes);
-        let raft = Raft { check_command: Some(check), ..raft };
         Self { raft, slot, proposer: Proposer::default(), reads: Semaphore::new(READS_MAX).into() }
     }
 
@@ -101,7 +105,7 @@ impl<D: Database> ReplicatedDatabase<D> {
         command: D::Command,
     ) -> Result<D::Answer, WriteError> {
         let command = DatabaseStateMachine::<D>::command(&command)?;
-        let answer = self.raft.propose_marked(tag, command).await?;
+        let answer = self.raft.submit_marked(tag, command).await?;
         DatabaseStateMachine::<D>::FORMAT.read_answer(&answer)
     }
 

@@ -118,8 +118,7 @@ pub struct TypedStateMachine<S> {
 type Part<S> = (u64, u64, S);
 
 impl<S: State> TypedStateMachine<S> {
-    pub(super) const FORMAT: Format =
-        Format::new(S::ENCODING, S::VERSION).dropping_below(S::CONVERTS_BELOW);
+    const FORMAT: Format = Format::new(S::ENCODING, S::VERSION).dropping_below(S::CONVERTS_BELOW);
 
     /// Creates a state machine with this initial state, which must be the same on every node.
     pub fn new(state: S) -> Self {
@@ -151,6 +150,10 @@ impl<S: State> TypedStateMachine<S> {
     /// [`WriteError::UnreadableCommand`] for a command that would stop every node.
     pub fn try_command(command: &S::Command) -> Result<Bytes, WriteError> {
         Self::FORMAT.write_command(command)
+    }
+
+    pub(super) fn check_command(bytes: &[u8]) -> Result<(), WriteError> {
+        Self::FORMAT.check::<S::Command>(bytes)
     }
 
     /// Decodes the answer to a command.

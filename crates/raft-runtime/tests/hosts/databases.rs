@@ -172,6 +172,16 @@ async fn a_database_that_cannot_be_exported_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_untyped_handle_of_a_database_refuses_bytes_that_are_no_command() {
+    let sums = Sums::new().await;
+    sums.add(1).await;
+    let refused = sums.0[1].raft(ID).unwrap().propose("bad").await.unwrap_err();
+    assert!(refused.to_string().starts_with("not applied: the command could not"), "{refused}");
+    assert_eq!(sums.add(1).await, 2);
+    sums.0.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_tag_gets_its_first_answer_after_a_restart_of_all_nodes() {
     let mut sums = Sums::new().await;
     let client = sums.handle(1).await.raft().open_session().await.unwrap().client();
