@@ -228,7 +228,9 @@ impl SessionTable {
     fn give_up(&mut self, client: Index, serial: u64) {
         let Some(session) = self.sessions.get_mut(&client) else { return };
         session.answered = session.answered.max(serial);
-        let later = session.executed.split_off(&(session.answered + 1));
+        // A remote client chooses its serials, and may use the highest one.
+        let next = session.answered.checked_add(1);
+        let later = next.map(|next| session.executed.split_off(&next)).unwrap_or_default();
         for executed in core::mem::replace(&mut session.executed, later).values() {
             self.drop_answer(executed);
         }

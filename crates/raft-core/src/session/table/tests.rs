@@ -138,6 +138,17 @@ fn unanswered_commands_are_bounded() {
     assert_eq!(fixture.table.kept.len(), 3);
 }
 
+#[test]
+fn a_command_with_the_highest_serial_is_evicted_like_any_other() {
+    let mut fixture = Fixture::new();
+    let limits = SessionLimits { commands_max: 1, ..SessionLimits::default() };
+    let [careless, other] = [(); 2].map(|()| fixture.open(limits));
+    fixture.command((careless, u64::MAX, 0), "first").1.unwrap();
+    fixture.command((other, 1, 0), "second").1.unwrap();
+    assert_eq!(fixture.command((careless, u64::MAX, 0), "never").1, Err(SessionError::GivenUp));
+    assert_eq!(fixture.table.kept.len(), 1);
+}
+
 /// Whatever bytes a snapshot brings, the table is read or refused; a cut one is refused.
 #[test]
 fn a_table_that_was_cut_is_refused() {
