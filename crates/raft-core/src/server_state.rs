@@ -249,8 +249,13 @@ impl ServerState {
 
     /// Whether a leader may append this command, as far as its disk is concerned.
     pub(crate) fn has_disk_space_for(&self, payload: &Payload) -> bool {
-        let uses_reserve = self.host.uses_reserve.filter(|_| !payload.is_split());
-        self.host.has_disk_space || uses_reserve.is_some_and(|it| it(payload.bytes()))
+        let may_use_reserve = |is_selected: fn(&[u8]) -> bool| {
+            // A selected command may need a session, whose start and end are no commands.
+            payload.named_session().is_some()
+                || payload.session().is_some_and(|tag| tag.serial == 0)
+                || !payload.is_split() && is_selected(payload.bytes())
+        };
+        self.host.has_disk_space || self.host.uses_reserve.is_some_and(may_use_reserve)
     }
 
     /// Whether this node leaves elections to the other voters. A lone voter has no others.

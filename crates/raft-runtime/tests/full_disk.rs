@@ -125,6 +125,9 @@ async fn writes_are_refused_before_the_disk_is_full_and_taken_again_after() {
     assert_eq!((&error, error.outcome()), (&WriteError::StorageFull, Outcome::NotApplied));
     assert!(!node.metrics().has_disk_room());
     node.read(Consistency::Linearizable, "key").await.expect("reads need no room");
+    let session = node.open_session().await.expect("a selected command may need a session");
+    assert_eq!(session.propose("key\0in a session").await, Err(WriteError::StorageFull));
+    session.propose("urgent\0in a session").await.expect("it may use the reserve");
 
     free.store(TOTAL, Ordering::Relaxed);
     while node.propose("key\0after").await == Err(WriteError::StorageFull) {

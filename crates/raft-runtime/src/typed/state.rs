@@ -104,8 +104,8 @@ pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
 const CANNOT_SPLIT: &str = "the state cannot split: implement `State::split_group`";
 
 /// Implements [`StateMachine`] for a [`State`], for the simulator and for use with
-/// [`Builder::state_machine`](crate::Builder::state_machine). Clones share the state. Such a node does
-/// not check the bytes of proposals, so make them with [`try_command`](Self::try_command).
+/// [`Builder::state_machine`](crate::Builder::state_machine). Clones share the state. Such a node
+/// does not check the bytes of proposals, so make them with [`try_command`](Self::try_command).
 ///
 /// The answer to every query is the encoded state.
 #[derive(Clone, Debug, Default)]
