@@ -1,5 +1,8 @@
 //! Five nodes over three regions: where nothing breaks, one leader stays.
 
+#[path = "../../raft-core/tests/support/thorough.rs"]
+mod thorough;
+
 use raft_core::InMemoryStateMachine;
 use raft_sim::coverage::Fault;
 use raft_sim::model::MapModel;
@@ -14,7 +17,7 @@ fn plan() -> Plan<InMemoryStateMachine> {
 /// program.
 #[test]
 fn one_leader_stays_over_three_regions() {
-    check(&Config { seeds: 4, ..Config::default() }, &plan());
+    check(&Config { seeds: 3 * thorough::times(), ..Config::default() }, &plan());
 }
 
 /// With isolated nodes the leader does change, and the oracle notices it.

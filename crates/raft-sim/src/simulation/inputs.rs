@@ -62,7 +62,7 @@ impl Simulation {
         if matches!(urgency, Urgency::Forwarded(_)) { proposals } else { answers }.push(input);
     }
 
-    /// Tells the gate what the node waits for now, and returns whether it is open.
+    /// Gives the gate the present interest of the node, and returns whether it is open.
     fn is_gate_open(&mut self, machine: usize) -> bool {
         let is_bound_by_disk = self.parameters.disk.sync_ns > self.parameters.network.delay_ns;
         let Some(process) = self.machines[machine].process_mut() else { return false };

@@ -77,6 +77,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_soft_limit_counts_and_no_limit_is_the_greatest_number() {
+        let of = |soft_limit| soft(Limit { soft_limit, hard_limit: LimitValue::Value(4096) });
+        assert_eq!(Some(of(LimitValue::Value(1024))), Some(1024.0));
+        assert_eq!(Some(of(LimitValue::Unlimited)), Some(2f64.powi(64)));
+    }
+
+    #[test]
     fn ticks_and_pages_become_seconds_and_bytes() {
         let fields: Vec<String> = (4..=52).map(|number: u64| number.to_string()).collect();
         let stat = Stat::from_read(format!("7 (a) b ) S {}", fields.join(" ")).as_bytes()).unwrap();
