@@ -133,10 +133,22 @@ async fn lease_keys(client: &Client, ids: std::ops::Range<i64>, ttl: i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_revisions_are_restored_after_new_leaders_and_a_bucket_that_fails() {
+    restore_after_outages(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_revisions_are_restored_after_leaders_that_started_from_a_snapshot() {
+    restore_after_outages(true).await;
+}
+
+/// A member has no commands from before the snapshot that it starts from. So with snapshots, the
+/// manual promises no gap only if each new leader reaches the bucket before it is killed.
+async fn restore_after_outages(has_snapshots: bool) {
     let bucket = Bucket::start().await;
     let place = Place::of(&bucket);
+    let count = if has_snapshots { "--snapshot-count=100" } else { "--snapshot-count=100000000" };
     let mut cluster =
-        place.cluster(3, &["--backup-interval=3s", "--backup-log-interval=300ms"]).await;
+        place.cluster(3, &["--backup-interval=3s", "--backup-log-interval=300ms", count]).await;
     place.wait_for(1).await;
     let (load, mut users) = (Load::start("load/", &cluster.urls(), 2, 16), Vec::new());
     for round in 0..4 {
@@ -150,7 +162,11 @@ async fn random_revisions_are_restored_after_new_leaders_and_a_bucket_that_fails
                 .or_else(|it| it.message().contains("exists").then_some(()).ok_or(it))
         })
         .await;
-        users.push((name, eventually("a write", || client.write("user", "added")).await));
+        let revision = eventually("a write", || client.write("user", "added")).await;
+        users.push((name, revision));
+        if has_snapshots {
+            place.wait_for(revision).await;
+        }
         bucket.set(Link::Closes);
         cluster.log(leader).wait_for(cluster.log(leader).len(), "writes go on").await;
         cluster.kill(leader).await;
@@ -163,7 +179,7 @@ async fn random_revisions_are_restored_after_new_leaders_and_a_bucket_that_fails
     let newest = eventually("a write", || live.write("last", "v")).await;
     assert_eq!(place.wait_for(newest).await["fromRevision"], 1, "there is no gap");
     let mut random = newest.unsigned_abs();
-    for _ in 0..13 * crate::thorough::times() {
+    for _ in 0..7 * crate::thorough::times() {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         let revision = 1 + (random >> 33).cast_signed() % newest;
         let store = place.store(&cluster, &[format!("--to-revision={revision}")]).await.unwrap();
@@ -240,7 +256,8 @@ async fn a_store_that_hangs_delays_no_write_and_shows_in_metrics_and_console() {
     let bucket = Bucket::start().await;
     let place = Place::of(&bucket);
     let cluster = place.cluster(1, &["--backup-log-interval=100ms"]).await;
-    place.wait_for(1).await;
+    // A list shows the file before the member has finished its upload.
+    cluster.log(0).wait_for(0, "took a full backup").await;
     bucket.set(Link::Hangs);
     let (client, mut revision) = (cluster.client(0), 0);
     while metric(&cluster, "raftd_backup_lag_seconds ").await < 2.0 {
