@@ -10,12 +10,13 @@ mod outside;
 mod rules;
 mod source;
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::{fmt, io};
+use std::error::Error;
+use std::fmt;
+use std::path::Path;
 
 use source::Source;
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The name of a rule, as in findings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,29 +55,6 @@ pub(crate) enum Rule {
     Machine,
 }
 
-impl Rule {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Edges => "edges",
-            Self::Folders => "folders",
-            Self::Outside => "outside",
-            Self::FirstLine => "first-line",
-            Self::LineWidth => "line-width",
-            Self::FileBytes => "file-bytes",
-            Self::FileLines => "file-lines",
-            Self::Todo => "todo",
-            Self::Ignored => "ignored",
-            Self::Sleep => "sleep",
-            Self::Lints => "lints",
-            Self::Receipts => "receipts",
-            Self::Script => "script",
-            Self::Words => "words",
-            Self::Link => "link",
-            Self::Machine => "machine",
-        }
-    }
-}
-
 /// One place where the repository breaks a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
@@ -103,7 +81,7 @@ impl fmt::Display for Finding {
         if self.line > 0 {
             write!(f, ":{}", self.line)?;
         }
-        write!(f, ": {}: {}", self.rule.name(), self.message)
+        write!(f, ": {:?}: {}", self.rule, self.message)
     }
 }
 
@@ -112,27 +90,6 @@ pub(crate) struct Report {
     pub(crate) findings: Vec<Finding>,
     /// Number of files looked at.
     pub(crate) files: usize,
-}
-
-/// The reason why the repository could not be checked.
-#[derive(Debug)]
-pub(crate) enum TidyError {
-    /// A file or folder cannot be read.
-    Read { path: PathBuf, source: io::Error },
-    /// `cargo metadata` cannot be run, or fails with this message.
-    Cargo(String),
-    /// What `cargo metadata` prints lacks a field this tool relies on.
-    Metadata { missing: &'static str },
-}
-
-impl fmt::Display for TidyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Read { path, source } => write!(f, "{}: {source}", path.display()),
-            Self::Cargo(words) => write!(f, "cargo metadata: {}", words.trim_end()),
-            Self::Metadata { missing } => write!(f, "cargo metadata: no field {missing}"),
-        }
-    }
 }
 
 /// One file of the repository.
@@ -170,22 +127,17 @@ impl File {
 }
 
 /// Checks the repository at `root` against every rule.
-///
-/// # Errors
-///
-/// [`TidyError`] if files or crates cannot be read; no rule was checked then.
-pub(crate) fn run(root: &Path) -> Result<Report, TidyError> {
+pub(crate) fn run(root: &Path) -> Result<Report> {
     let files = read_all(root)?;
-    let metadata = metadata(root)?;
     let mut findings = Vec::new();
     for file in &files {
         findings.extend(rules::check(file));
         findings.extend(documents::check(file, root));
     }
     findings.extend(rules::one_maker_of_receipts(&files));
-    findings.extend(edges::check(&files, &metadata)?);
+    findings.extend(edges::check(root)?);
     findings.extend(folders::check(&files));
-    findings.extend(outside::check(&metadata)?);
+    findings.extend(outside::check(root)?);
 
     findings.sort();
     Ok(Report { findings, files: files.len() })
@@ -198,11 +150,11 @@ fn is_skipped(name: &str) -> bool {
         || Path::new(name).extension().is_some_and(|extension| extension == "etcd")
 }
 
-fn read_all(root: &Path) -> Result<Vec<File>, TidyError> {
+fn read_all(root: &Path) -> Result<Vec<File>> {
     let mut files = Vec::new();
     let mut folders = vec![root.to_path_buf()];
     while let Some(folder) = folders.pop() {
-        let read = |path: &Path, source| TidyError::Read { path: path.to_path_buf(), source };
+        let read = |path: &Path, error| format!("{}: {error}", path.display());
         for entry in std::fs::read_dir(&folder).map_err(|error| read(&folder, error))? {
             let entry = entry.map_err(|error| read(&folder, error))?;
             let path = entry.path();
@@ -227,22 +179,16 @@ fn relative(root: &Path, path: &Path) -> String {
     parts.join("/")
 }
 
-fn metadata(root: &Path) -> Result<serde_json::Value, TidyError> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let output = Command::new(cargo)
-        .args(["metadata", "--format-version", "1", "--locked"])
-        .current_dir(root)
-        .output()
-        .map_err(|error| TidyError::Cargo(error.to_string()))?;
+/// The crates that `cargo tree` lists with all features, each with whether it is a root.
+fn tree(root: &Path, arguments: &[&str]) -> Result<Vec<(bool, String)>> {
+    let mut tree = crate::cargo();
+    tree.args(["tree", "--locked", "--all-features", "--prefix=depth"]).args(arguments);
+    let output = tree.current_dir(root).output()?;
     if !output.status.success() {
-        return Err(TidyError::Cargo(String::from_utf8_lossy(&output.stderr).into_owned()));
+        return Err(format!("{tree:?}: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
-    serde_json::from_slice(&output.stdout).map_err(|error| TidyError::Cargo(error.to_string()))
-}
-
-/// Joins names as `a, b, c`, sorted and without duplicates.
-fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
-    let names: BTreeSet<&str> = names.into_iter().collect();
-    let names: Vec<&str> = names.into_iter().collect();
-    if names.is_empty() { "none".into() } else { names.join(", ") }
+    let printed = String::from_utf8(output.stdout)?;
+    let words = printed.lines().filter_map(|line| Some(line.split_once(' ')?.0));
+    let name = |word: &str| word.trim_start_matches(char::is_numeric).to_owned();
+    Ok(words.map(|word| (word.starts_with('0'), name(word))).collect())
 }

@@ -183,7 +183,7 @@ mod tests {
         let exists = |path: &str| path == "docs/STYLE.md";
         let findings = links(&file("docs/a.md", text), exists);
         let messages: Vec<String> = findings.iter().map(ToString::to_string).collect();
-        assert_eq!(messages, ["docs/a.md:1: link: docs/gone.md leads nowhere"]);
+        assert_eq!(messages, ["docs/a.md:1: Link: docs/gone.md leads nowhere"]);
     }
 
     #[test]

@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn an_import_in_the_wrong_direction_is_found_in_every_spelling() {
         let expected =
-            "a/src/low/x.rs:2: folders: low imports high, which comes after it in ARCHITECTURE.md";
+            "a/src/low/x.rs:2: Folders: low imports high, which comes after it in ARCHITECTURE.md";
         assert_eq!(findings("low/x.rs", "\nuse crate::high::A;\n"), [expected]);
         for text in [
             "fn f() { crate::high::g() }",
