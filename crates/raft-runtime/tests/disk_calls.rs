@@ -1,16 +1,17 @@
 //! What a command costs in calls to the disk, and what happens if one fails or finds it full.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use raft_runtime::{
     FileOptions, FileStorage, Halted, InMemoryStateMachine, Outcome, Raft, RaftConfig,
 };
-use raft_storage::disk::{Disk, DiskFile, DiskLock, Environment, MemoryDisk, OpenMode};
+use raft_storage::disk::{Environment, MemoryDisk};
 use tokio::time::{Interval, MissedTickBehavior, interval};
+
+use crate::hooked_disk::{Hooked, Hooks, TOTAL};
 
 /// What happens to the next write, and to all writes after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,15 +30,13 @@ struct Calls {
     space_checks: u64,
 }
 
-/// A disk in memory, which is quick on any machine, and counts its calls.
+/// The calls of a disk in memory, which is quick on any machine.
 #[derive(Clone, Default)]
-struct Watched(Arc<(MemoryDisk, Mutex<Calls>)>);
-
-struct WatchedFile(Box<dyn DiskFile>, Watched);
+struct Watched(Arc<Mutex<Calls>>);
 
 impl Watched {
     fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.0.1.lock().unwrap()
+        self.0.lock().unwrap()
     }
 
     fn is_trapped(&self, trap: Trap) -> bool {
@@ -51,66 +50,27 @@ impl Watched {
     }
 }
 
-impl Disk for Watched {
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        self.0.0.create_directory(path)
+impl Hooks for Watched {
+    fn before_write(&self) {
+        self.calls().writes += 1;
     }
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
-        Ok(Box::new(WatchedFile(self.0.0.open(path, mode)?, self.clone())))
-    }
-    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
-        self.0.0.list(directory)
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.0.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.0.remove(path)
-    }
-    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        self.0.0.sync_directory(directory)
-    }
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
-        self.0.0.lock(path)
-    }
-    fn free_bytes(&self, _: &Path) -> io::Result<u64> {
-        self.calls().space_checks += 1;
-        Ok(1 << 40)
-    }
-    fn total_bytes(&self, directory: &Path) -> io::Result<u64> {
-        self.free_bytes(directory)
-    }
-}
 
-impl DiskFile for WatchedFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(buffer, offset)
-    }
-    fn write_at(&mut self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
-        self.1.calls().writes += 1;
-        self.0.write_at(buffers, offset)
-    }
-    fn sync_data(&mut self) -> io::Result<()> {
-        assert!(!self.1.is_trapped(Trap::Panic), "the driver of the disk has a bug");
-        if self.1.is_trapped(Trap::Fail) {
+    fn before_sync(&self) -> io::Result<()> {
+        assert!(!self.is_trapped(Trap::Panic), "the driver of the disk has a bug");
+        if self.is_trapped(Trap::Fail) {
             return Err(io::Error::other("the disk is broken"));
         }
-        self.1.calls().syncs += 1;
+        self.calls().syncs += 1;
         Ok(())
     }
-    fn allocate_zeroed(&mut self, bytes: u64) -> io::Result<()> {
-        let mut calls = self.1.calls();
-        if calls.trap == Some(Trap::Full) {
-            calls.is_trapped = true;
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        self.0.allocate_zeroed(bytes)
+
+    fn before_allocation(&self) -> io::Result<()> {
+        if self.is_trapped(Trap::Full) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
-    fn bytes(&self) -> io::Result<u64> {
-        self.0.bytes()
-    }
-    fn drop_cache(&self) -> io::Result<()> {
-        Ok(())
+
+    fn free_bytes(&self) -> u64 {
+        self.calls().space_checks += 1;
+        TOTAL
     }
 }
 
@@ -125,7 +85,8 @@ async fn start(count: u64) -> Vec<(Raft, Watched)> {
             .with_election_timeout(Duration::from_secs(1), Duration::from_secs(2));
         let (disk, environment) = (Watched::default(), Environment::system().unwrap());
         let options = FileOptions::default().with_segment_bytes(4 << 20);
-        let storage = FileStorage::open_with(Arc::new(disk.clone()), environment, "/", options);
+        let hooked = Arc::new(Hooked(MemoryDisk::default(), disk.clone()));
+        let storage = FileStorage::open_with(hooked, environment, "/", options);
         let builder = Raft::builder(config).storage(storage.unwrap());
         (builder.state_machine(InMemoryStateMachine::new()).start().unwrap(), disk)
     };

@@ -1,8 +1,8 @@
 //! A full disk: proposals are refused in time, and accepted again without a restart when there is
 //! free space.
 
-use std::io::{self, IoSlice};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,74 +10,32 @@ use raft_runtime::{
     Consistency, FileOptions, FileStorage, GroupHost, GroupId, Halted, InMemoryStateMachine,
     Loopback, Outcome, Raft, RaftConfig, WriteError,
 };
-use raft_storage::disk::{Disk, DiskFile, DiskLock, Environment, OpenMode, RealDisk};
+use raft_storage::disk::{Environment, RealDisk};
 
-/// A disk with adjustable free space.
+use crate::hooked_disk::{Hooked, Hooks, TOTAL};
+
+/// The free space of a disk, which the test adjusts.
 #[derive(Clone)]
-struct SharedDisk(Arc<AtomicU64>);
-
-const TOTAL: u64 = 1 << 40;
+struct Space(Arc<AtomicU64>);
 
 /// With this value as the free space, every sync fails.
 const BROKEN: u64 = TOTAL - 1;
 
-impl Disk for SharedDisk {
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        RealDisk.create_directory(path)
-    }
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
-        Ok(Box::new(SharedFile(RealDisk.open(path, mode)?, Arc::clone(&self.0))))
-    }
-    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
-        RealDisk.list(directory)
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        RealDisk.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        RealDisk.remove(path)
-    }
-    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        RealDisk.sync_directory(directory)
-    }
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
-        RealDisk.lock(path)
-    }
-    fn free_bytes(&self, _: &Path) -> io::Result<u64> {
-        Ok(self.0.load(Ordering::Relaxed))
-    }
-    fn total_bytes(&self, _: &Path) -> io::Result<u64> {
-        Ok(TOTAL)
-    }
-}
-
-/// A file that gets no blocks once the disk is full.
-struct SharedFile(Box<dyn DiskFile>, Arc<AtomicU64>);
-
-impl DiskFile for SharedFile {
-    fn write_at(&mut self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
-        self.0.write_at(slices, offset)
-    }
-    fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(bytes, offset)
-    }
-    fn sync_data(&mut self) -> io::Result<()> {
-        if self.1.load(Ordering::Relaxed) == BROKEN {
-            return Err(io::Error::other("the disk is broken"));
+impl Hooks for Space {
+    fn before_sync(&self) -> io::Result<()> {
+        if self.free_bytes() == BROKEN {
+            Err(io::Error::other("the disk is broken"))
+        } else {
+            Ok(())
         }
-        self.0.sync_data()
     }
-    fn allocate_zeroed(&mut self, bytes: u64) -> io::Result<()> {
-        if self.1.load(Ordering::Relaxed) == 0 {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        self.0.allocate_zeroed(bytes)
+
+    fn before_allocation(&self) -> io::Result<()> {
+        if self.free_bytes() == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
-    fn bytes(&self) -> io::Result<u64> {
-        self.0.bytes()
-    }
-    fn drop_cache(&self) -> io::Result<()> {
-        self.0.drop_cache()
+
+    fn free_bytes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -89,7 +47,7 @@ fn node(
     free: &Arc<AtomicU64>,
     network: &Loopback,
 ) -> Raft {
-    let disk = Arc::new(SharedDisk(Arc::clone(free)));
+    let disk = Arc::new(Hooked(RealDisk, Space(Arc::clone(free))));
     let environment = Environment::system().expect("the system has one");
     let options = FileOptions::default().with_segment_bytes(1 << 20);
     let storage = FileStorage::open_with(disk, environment, directory, options);
@@ -234,7 +192,8 @@ fn place(id: u64) -> usize {
 async fn a_host_reports_the_failure_of_its_disk() {
     let directory = tempfile::tempdir().unwrap();
     let free = Arc::new(AtomicU64::new(TOTAL));
-    let (disk, environment) = (Arc::new(SharedDisk(Arc::clone(&free))), Environment::system());
+    let (disk, environment) =
+        (Arc::new(Hooked(RealDisk, Space(Arc::clone(&free)))), Environment::system());
     let options = FileOptions::default().with_segment_bytes(1 << 20);
     let storage = FileStorage::open_with(disk, environment.unwrap(), directory.path(), options);
     let builder = GroupHost::builder(RaftConfig::join(1)).storage(storage.unwrap());

@@ -12,6 +12,7 @@ mod events;
 mod full_disk;
 mod groups;
 mod healing;
+mod hooked_disk;
 mod hosts;
 mod identity;
 mod membership;

@@ -1,7 +1,6 @@
 //! A disk that hangs without an error: its node gives up leadership.
 
-use std::io::{self, IoSlice};
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
@@ -9,8 +8,10 @@ use raft_runtime::{
     FileStorage, InMemoryStateMachine, Loopback, Outcome, Raft, RaftConfig, RoleName,
 };
 use raft_storage::FileOptions;
-use raft_storage::disk::{Disk, DiskFile, DiskLock, Environment, OpenMode, RealDisk};
+use raft_storage::disk::{Environment, RealDisk};
 use tempfile::TempDir;
+
+use crate::hooked_disk::{Hooked, Hooks};
 
 /// Holds up every sync while it is closed.
 #[derive(Clone, Default)]
@@ -25,63 +26,13 @@ impl Gate {
         *self.0.0.lock().expect("no panic while it was held") = false;
         self.0.1.notify_all();
     }
+}
 
-    fn pass(&self) {
+impl Hooks for Gate {
+    fn before_sync(&self) -> io::Result<()> {
         let closed = self.0.0.lock().expect("no panic while it was held");
         drop(self.0.1.wait_while(closed, |closed| *closed).expect("no panic while it was held"));
-    }
-}
-
-struct HangingDisk(Gate);
-
-struct HangingFile(Box<dyn DiskFile>, Gate);
-
-impl Disk for HangingDisk {
-    fn create_directory(&self, path: &Path) -> io::Result<()> {
-        RealDisk.create_directory(path)
-    }
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
-        Ok(Box::new(HangingFile(RealDisk.open(path, mode)?, self.0.clone())))
-    }
-    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
-        RealDisk.list(directory)
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        RealDisk.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        RealDisk.remove(path)
-    }
-    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        RealDisk.sync_directory(directory)
-    }
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
-        RealDisk.lock(path)
-    }
-    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
-        RealDisk.free_bytes(directory)
-    }
-}
-
-impl DiskFile for HangingFile {
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(buffer, offset)
-    }
-    fn write_at(&mut self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
-        self.0.write_at(buffers, offset)
-    }
-    fn sync_data(&mut self) -> io::Result<()> {
-        self.1.pass();
-        self.0.sync_data()
-    }
-    fn allocate_zeroed(&mut self, bytes: u64) -> io::Result<()> {
-        self.0.allocate_zeroed(bytes)
-    }
-    fn bytes(&self) -> io::Result<u64> {
-        self.0.bytes()
-    }
-    fn drop_cache(&self) -> io::Result<()> {
-        self.0.drop_cache()
+        Ok(())
     }
 }
 
@@ -97,7 +48,7 @@ async fn start(election_timeout: Duration) -> (Vec<Raft>, Vec<Gate>, usize, Vec<
         let config = RaftConfig::new(id, peers)
             .with_heartbeat_interval(Duration::from_millis(50))
             .with_election_timeout(election_timeout, 2 * election_timeout);
-        let disk = Arc::new(HangingDisk(gates[at].clone()));
+        let disk = Arc::new(Hooked(RealDisk, gates[at].clone()));
         let (root, options) = (directories[at].path(), FileOptions::default());
         let environment = Environment::system().unwrap();
         let storage = FileStorage::open_with(disk, environment, root, options).unwrap();
