@@ -4,11 +4,11 @@
 /// A known bug that can be added to a copy of the sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mutant {
-    /// The id in `docs/evidence/KNOWN_BUGS.md`.
+    /// The id, as in `testing/mutants/found_by.txt`.
     pub id: &'static str,
     /// The wrong behaviour.
     pub bug: &'static str,
-    /// The property that it violates, as a code of `docs/evidence/KNOWN_BUGS.md`.
+    /// The property that it violates, as codes such as `ES` for Election Safety.
     pub property: &'static str,
     /// Why simulated clusters do not find it. Tests and scripts do.
     pub unseen: Option<&'static str>,

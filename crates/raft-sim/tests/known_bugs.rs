@@ -10,33 +10,26 @@ use raft_sim::mutants::REGISTRY;
 
 use crate::sources::{files, names_in, repository};
 
-/// A line of the ledger.
-struct Row {
-    id: String,
-    bug: String,
-    status: String,
-    found_by: Vec<String>,
+/// The lines of `found_by.txt`: the id of a mutant, and its tests.
+fn found_by() -> Vec<(String, Vec<String>)> {
+    let text =
+        fs::read_to_string(repository().join("testing/mutants/found_by.txt")).expect("it is there");
+    let lines = text.lines().skip(1).map(|line| line.split_once(' ').expect("it names a test"));
+    lines.map(|(id, names)| (id.into(), names.split(' ').map(str::to_owned).collect())).collect()
 }
 
-/// What stands between backticks.
-fn names(cell: &str) -> Vec<String> {
-    cell.split('`').skip(1).step_by(2).map(str::to_owned).collect()
-}
-
-fn ledger() -> Vec<Row> {
-    let path = repository().join("docs/evidence/KNOWN_BUGS.md");
-    let text = fs::read_to_string(path).expect("the ledger can be read");
-    let table = text.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| id "));
-    let rows: Vec<Row> = table
-        .map(|line| {
-            let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-            let [id, bug, status, found_by] = cells[..] else { panic!("four cells in {line}") };
-            let (id, bug, status) = (id.into(), bug.into(), status.into());
-            Row { id, bug, status, found_by: names(found_by) }
-        })
-        .collect();
-    assert!(rows.len() > 200, "only {} rows are found", rows.len());
-    rows
+/// The rows of the page: the id of a bug that is no mutant, and its tests.
+fn page() -> Vec<(String, Vec<String>)> {
+    let text =
+        fs::read_to_string(repository().join("docs/evidence/KNOWN_BUGS.md")).expect("it is there");
+    let rows = text.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| id "));
+    let row = |line: &str| {
+        let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
+        let [id, _, last] = cells[..] else { panic!("three cells in {line}") };
+        let names = last.split('`').skip(1).step_by(2).filter(|name| !name.contains(' '));
+        (id.to_owned(), names.map(str::to_owned).collect())
+    };
+    rows.map(row).collect()
 }
 
 /// Every test function and every golden script of the repository.
@@ -95,41 +88,22 @@ fn the_sources_have_no_mutants() {
     assert!(names_in("mutant", &sources).is_empty());
 }
 
-/// Each id is one line, each line is complete, and its status fits the rest of it.
-#[test]
-fn every_line_of_the_ledger_is_complete() {
-    let rows = ledger();
-    let ids: BTreeSet<&str> = rows.iter().map(|row| row.id.as_str()).collect();
-    assert_eq!(ids.len(), rows.len(), "an id has two lines");
-    for Row { id, bug, status, found_by } in &rows {
-        assert!(!bug.is_empty(), "{id} says what the bug is");
-        let is_covered = match status.split(':').next() {
-            Some("mutant" | "test") => true,
-            Some("not yet" | "does not apply") => {
-                assert!(status.contains(": "), "{id} says why");
-                false
-            }
-            Some(_) | None => panic!("{id} has the status {status}"),
-        };
-        assert!(!is_covered || !found_by.is_empty(), "{id} names what finds it");
-    }
-}
-
-/// The mutants of the ledger are those of the registry.
+/// Each mutant has a line in `found_by.txt`, and no id is used twice.
 #[test]
 fn the_ledger_has_a_line_for_every_mutant() {
-    let in_ledger: BTreeSet<String> =
-        ledger().into_iter().filter(|row| row.status == "mutant").map(|row| row.id).collect();
-    let listed: BTreeSet<String> = REGISTRY.iter().map(|mutant| mutant.id.to_owned()).collect();
-    assert_eq!(in_ledger, listed);
+    let lines: BTreeSet<String> = found_by().into_iter().map(|(id, _)| id).collect();
+    assert_eq!(lines, REGISTRY.iter().map(|mutant| mutant.id.to_owned()).collect());
+    let all = [found_by(), page()].concat();
+    assert_eq!(all.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len(), all.len());
+    assert!(all.len() > 200, "only {} bugs are found", all.len());
 }
 
 /// Every test and every script that the ledger names is there.
 #[test]
 fn what_the_ledger_names_exists() {
     let tests = tests();
-    for Row { id, found_by, .. } in ledger() {
-        for name in found_by {
+    for (id, names) in [found_by(), page()].concat() {
+        for name in names {
             assert!(tests.contains(&name), "{id} names {name}, which is neither test nor script");
         }
     }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use super::{Result, SourceCopy};
 
-const LEDGER: &str = "docs/evidence/KNOWN_BUGS.md";
+const LEDGER: &str = "testing/mutants/found_by.txt";
 
 /// The test that plays all golden scripts. An assertion ends it without the name of a script.
 const SCRIPTS: &str = "every_script_tells_the_story_it_recorded";
@@ -68,11 +68,9 @@ fn unseen(list: &str) -> Result<Vec<&str>> {
     Ok(ids)
 }
 
-/// The tests for the names in the last cell of a row of the ledger.
+/// The tests that the ledger names for a mutant.
 fn named<'a>(ledger: &'a str, id: &str) -> Result<BTreeSet<&'a str>> {
-    let row = ledger.lines().find(|line| line.starts_with(&format!("| {id} |")));
-    let cell = row.and_then(|row| row.rsplit('|').nth(1));
-    let cell = cell.ok_or_else(|| format!("{id}: {LEDGER} has no such row"))?;
-    let names = cell.split('`').skip(1).step_by(2);
+    let names = ledger.lines().find_map(|line| line.strip_prefix(&format!("{id} ")));
+    let names = names.ok_or_else(|| format!("{id}: {LEDGER} has no such line"))?.split(' ');
     Ok(names.map(|name| if name.contains(".script") { SCRIPTS } else { name }).collect())
 }
