@@ -351,11 +351,12 @@ fn refused_by(member: &Member) -> impl Iterator<Item = Refusal> {
 /// Logs a refused disk, with the remedy.
 fn log_refused_disk(member: &Member, refusal: &str) {
     let id = member.id();
+    let first = member.config.healing.as_ref().map_or("", |_| "if the leader does not heal it: ");
     tracing::error!(
         refusal,
         remedy = format!(
-            "raftctl member readmit {id:x}, or raftctl member remove {id:x} and raftctl member \
-             add, then start with --initial-cluster-state=existing"
+            "{first}raftctl member readmit {id:x}, or raftctl member remove {id:x} and raftctl \
+             member add, then start with --initial-cluster-state=existing"
         ),
         "peers refuse this member because its data directory is not the one it joined with, so its \
          votes and acknowledged entries are lost: readmit it, or remove it and add it again"
