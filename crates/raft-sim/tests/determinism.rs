@@ -1,6 +1,9 @@
 //! The reports on state machines that break the contract of [`StateMachine`], each in its own way.
 //!
-//! Each is a list of the bytes it was given, with one [`Flaw`], and is found within twenty seeds.
+//! Each is a list of the bytes it was given, with one [`Flaw`], and is found within a few seeds.
+
+#[path = "../../raft-core/tests/support/thorough.rs"]
+mod thorough;
 
 use std::panic;
 use std::sync::Arc;
@@ -158,6 +161,10 @@ impl Model for Specification {
     }
 }
 
+fn config() -> Config {
+    Config { seeds: 5 * thorough::times(), ..Config::default() }
+}
+
 fn plan(flaw: Flaw) -> Plan<List> {
     Plan::new(move || List::new(flaw), Appends).events(2_000)
 }
@@ -174,9 +181,8 @@ fn report(flaw: Flaw) -> String {
 }
 
 fn report_of(plan: &Plan<List>) -> String {
-    let config = Config { seeds: 20, ..Config::default() };
-    let text = panic::catch_unwind(panic::AssertUnwindSafe(|| check(&config, plan)));
-    let text = text.expect_err("a flaw is found within twenty seeds");
+    let text = panic::catch_unwind(panic::AssertUnwindSafe(|| check(&config(), plan)));
+    let text = text.expect_err("the flaw is found");
     *text.downcast::<String>().expect("a report is a text")
 }
 
@@ -191,9 +197,12 @@ fn assert_contains(text: &str, words: &[&str]) {
 /// Without a flaw all seeds pass, so the reports below come from the flaws.
 #[test]
 fn a_sound_machine_passes() {
-    let config = Config { seeds: 20, ..Config::default() };
+    let config = config();
     let summary = check(&config, &plan(Flaw::None)).to_string();
-    assert_contains(&summary, &["20 seeds pass: ", " entries committed, ", " s of virtual time"]);
+    assert_contains(
+        &summary,
+        &[&format!("{} seeds pass: ", config.seeds), " entries committed, ", " s of virtual time"],
+    );
     check(&config, &plan_with_model(Flaw::None));
 }
 
@@ -233,7 +242,7 @@ fn a_snapshot_that_forgets_a_field_is_reported() {
     assert_contains(
         &report(Flaw::SnapshotForgets),
         &[
-            "20 seeds fail: ",
+            &format!("{} seeds fail: ", config().seeds),
             "✗ snapshots · seed ",
             "that of a machine restored from its snapshot",
             "\nreplay\n  RAFT_SIM_SEED=",

@@ -12,6 +12,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
+use serde_json::Value;
+
 /// Names another program to test, such as an older release.
 const OVERRIDE: &str = "RAFT_TESTS_RAFTD";
 
@@ -35,12 +37,31 @@ pub fn example(name: &str) -> PathBuf {
     find(&format!("examples/{name}"), &["--workspace", "--example"])
 }
 
+/// The arguments with which `rustc` links these libraries as the examples have them.
+pub fn libraries(names: &[&str]) -> Vec<String> {
+    let words = ["--message-format=json", "--workspace", "--example"];
+    let printed = build(&profile_dir(), &words, "counter");
+    let built: Vec<Value> = printed.lines().flat_map(serde_json::from_str).collect();
+    let linked = names.iter().map(|name| {
+        // Build scripts may have a second copy, with fewer features.
+        let copies = built.iter().filter(|it| it["target"]["name"] == *name);
+        let library = copies.max_by_key(|it| it["features"].as_array().map(Vec::len));
+        let file = library.and_then(|it| it["filenames"][0].as_str());
+        format!("--extern={name}={}", file.expect("the examples depend on it"))
+    });
+    linked.chain([format!("-Ldependency={}/deps", profile_dir().display())]).collect()
+}
+
+fn profile_dir() -> PathBuf {
+    let test = env::current_exe().expect("a test knows where it is");
+    // target/debug/deps/e2e-0123456789abcdef
+    test.ancestors().nth(2).expect("a test lies in target/*/deps").to_owned()
+}
+
 /// Finds a program below the directory of this profile, and builds it if it is stale. Cargo gets
 /// `words` as arguments, followed by the last part of `path`.
 fn find(path: &str, words: &[&str]) -> PathBuf {
-    let test = env::current_exe().expect("a test knows where it is");
-    // target/debug/deps/e2e-0123456789abcdef
-    let profile_dir = test.parent().and_then(Path::parent).expect("a test lies in target/*/deps");
+    let profile_dir = &profile_dir();
     let program = profile_dir.join(format!("{path}{}", env::consts::EXE_SUFFIX));
     if is_fresh(&program) {
         return program;
@@ -91,9 +112,9 @@ fn modified(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).and_then(|metadata| metadata.modified()).ok()
 }
 
-/// Builds a program. Most of its dependencies are already built, because these tests link the same
-/// crates.
-fn build(profile_dir: &Path, words: &[&str], program: &str) {
+/// Builds a program, and returns cargo's output. Most of its dependencies are already built,
+/// because these tests link the same crates.
+fn build(profile_dir: &Path, words: &[&str], program: &str) -> String {
     let name = profile_dir.file_name().and_then(|name| name.to_str()).unwrap_or("debug");
     let profile = if name == "debug" { "dev" } else { name };
     let target_dir = profile_dir.parent().expect("a profile lies in a target directory");
@@ -116,4 +137,5 @@ fn build(profile_dir: &Path, words: &[&str], program: &str) {
         .unwrap_or_else(|error| panic!("cargo cannot be run to build {program}: {error}"));
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "cargo build of {program}: {}\n{errors}", output.status);
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }

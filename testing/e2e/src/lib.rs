@@ -37,7 +37,7 @@ pub mod torture;
 mod wait;
 mod wal;
 
-pub use binary::{example, raftctl, raftd};
+pub use binary::{example, libraries, raftctl, raftd};
 pub use browser::Browser;
 pub use client::{Client, Watching};
 pub use cluster::{Cluster, Settings};

@@ -1,5 +1,8 @@
 //! A `State` in the simulator: mistakes are found and reported in the types of the application.
 
+#[path = "../../../crates/raft-core/tests/support/thorough.rs"]
+mod thorough;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::panic;
@@ -152,10 +155,10 @@ fn plan<const MISTAKE: u8>() -> Plan<Machine<MISTAKE>> {
 }
 
 fn config() -> Config {
-    Config { seeds: 20, ..Config::default() }
+    Config { seeds: 5 * thorough::times(), ..Config::default() }
 }
 
-/// The report of the first of twenty seeds that fails.
+/// The report of the first seed that fails.
 fn report<const MISTAKE: u8>(config: &Config, plan: &Plan<Machine<MISTAKE>>) -> String {
     let report = panic::catch_unwind(panic::AssertUnwindSafe(|| check(config, plan)));
     *report.expect_err("the mistake is found").downcast::<String>().expect("a report is a text")
@@ -178,7 +181,7 @@ fn a_client_finishes_the_job_that_it_took() {
     let taken = Arc::clone(&workers.taken);
     let plan = Plan::typed(|| Machine::<SOUND>::new(Jobs::default()), workers).events(2_000);
     check(&config(), &plan.typed_model(Expected));
-    assert!(taken.load(Ordering::Relaxed) > 100);
+    assert!(taken.load(Ordering::Relaxed) > 25 * thorough::times());
 }
 
 /// The report begins with the rule, the commands and both states in types of the application. It

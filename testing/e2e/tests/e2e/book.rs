@@ -1,13 +1,13 @@
 //! The guide is true: what a newcomer types from it compiles, runs, and finds the bug it promises.
 //!
-//! Tests start in the order of their names. This one takes the longest, so its file has a name that
-//! sorts early.
+//! Tests start in the order of their names. In CI this one takes the longest, so its file has a
+//! name that sorts early.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Output;
 
-use raft_tests::Ports;
+use raft_tests::{Ports, libraries};
 use tempfile::TempDir;
 use tokio::process::Command;
 
@@ -41,21 +41,27 @@ fn follow(chapter: &str, dir: &Path) {
     }
 }
 
-/// Returns the target directory of the guide's crate. It is separate from that of the workspace,
-/// which has other features and profiles, and is kept for the next run.
-fn target_dir() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    test.ancestors().nth(3).unwrap().join("guide")
-}
-
-async fn cargo(dir: &Path, arguments: &[&str]) -> Output {
+/// Builds the program of the guide, or builds and runs its tests. A thorough run calls cargo as the
+/// reader does, which checks the manifest too, but builds all dependencies again.
+async fn build(dir: &Path, is_test: bool) -> Output {
+    let target = std::env::current_exe().unwrap().ancestors().nth(3).unwrap().join("guide");
     // Other tests run at the same time, and some of them have deadlines.
     let mut command = Command::new("nice");
-    command.arg("-n19").arg(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // It is built once and not debugged.
-    command.envs([("CARGO_PROFILE_DEV_DEBUG", "false"), ("CARGO_INCREMENTAL", "0")]);
-    command.args(arguments).args(["--offline", "--target-dir"]).arg(target_dir());
-    command.current_dir(dir).output().await.unwrap()
+    command.arg("-n19").current_dir(dir);
+    if crate::thorough::times() > 1 {
+        command.args([env!("CARGO"), if is_test { "test" } else { "build" }, "--offline"]);
+        command.envs([("CARGO_PROFILE_DEV_DEBUG", "false"), ("CARGO_INCREMENTAL", "0")]);
+        let output = command.arg("--target-dir").arg(&target).output().await.unwrap();
+        _ = std::os::unix::fs::symlink(target.join("debug/stock"), dir.join("stock"));
+        return output;
+    }
+    command.args(["rustc", "--edition=2024", "src/main.rs", "-o", "stock"]);
+    command.args(libraries(&["raft_runtime", "raft_sim", "serde", "tokio"]));
+    let built = command.args(is_test.then_some("--test")).output().await.unwrap();
+    if !is_test || !built.status.success() {
+        return built;
+    }
+    Command::new(dir.join("stock")).output().await.unwrap()
 }
 
 fn text(output: &Output) -> String {
@@ -92,11 +98,11 @@ async fn a_newcomer_follows_the_guide() {
         code = code.replace(&address, &format!(":{}", ports.peer(member)));
     }
     fs::write(dir.join("src/main.rs"), &code).unwrap();
-    let built = cargo(dir, &["build"]).await;
+    let built = build(dir, false).await;
     assert!(built.status.success(), "{}", text(&built));
-    assert!(!text(&built).contains("warning: `stock`"), "{}", text(&built));
+    assert!(!text(&built).contains("src/main.rs:"), "a warning: {}", text(&built));
 
-    let program = target_dir().join("debug/stock");
+    let program = dir.join("stock");
     let start = |id: u64| Program::start(&program, &[id.to_string()], dir);
     let mut branches = [start(1), start(2), start(3)];
     let before = sold(&mut branches[1], 2).await;
@@ -108,11 +114,11 @@ async fn a_newcomer_follows_the_guide() {
     }
     drop(branches);
 
-    let tested = cargo(dir, &["test"]).await;
+    let tested = build(dir, true).await;
     assert!(tested.status.success(), "{}", text(&tested));
     let forgetful = code.replace("    sold: u64,", "    #[serde(skip)]\n    sold: u64,");
     assert_ne!(forgetful, code);
     fs::write(dir.join("src/main.rs"), forgetful).unwrap();
-    let tested = cargo(dir, &["test"]).await;
+    let tested = build(dir, true).await;
     assert!(text(&tested).contains("RAFT_SIM_SEED="), "{}", text(&tested));
 }

@@ -88,7 +88,9 @@ async fn demo(dir: &Path, arguments: &[&str]) -> (Option<i32>, Value, String) {
 async fn the_demo_finds_nothing_lost() {
     for (arguments, kills, changes) in [(&["--kills=2"][..], 2, 0), (&["--grow"][..], 0, 5)] {
         let dir = tempfile::tempdir().unwrap();
-        let arguments = [&["--writes=2000"][..], arguments].concat();
+        let writes = 500 * crate::thorough::times();
+        let flag = format!("--writes={writes}");
+        let arguments = [&[&*flag][..], arguments].concat();
         let (status, result, printed) = demo(&dir.path().join("demo"), &arguments).await;
         assert_eq!(status, Some(0), "{result}\n{printed}");
         let expected =
@@ -96,7 +98,7 @@ async fn the_demo_finds_nothing_lost() {
         for (field, expected) in expected {
             assert_eq!(result[field], expected, "{field} in {result}");
         }
-        assert!(result["acked"].as_u64().unwrap() >= 2000, "{result}");
+        assert!(result["acked"].as_u64().unwrap() >= writes, "{result}");
         assert_eq!(result["changes"].as_array().unwrap().len(), changes, "{result}");
         assert_eq!(result["keys_read"].as_array().unwrap().len(), 3, "{result}");
         let failovers = result["failover_ms"].as_array().unwrap();

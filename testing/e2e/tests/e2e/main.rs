@@ -7,6 +7,8 @@
 
 mod abuse;
 mod access;
+#[cfg(target_os = "linux")]
+mod all_faults;
 mod backups;
 mod book;
 mod bucket;
@@ -55,8 +57,6 @@ mod system_calls;
 #[path = "../../../../crates/raft-core/tests/support/thorough.rs"]
 mod thorough;
 mod tls;
-#[cfg(target_os = "linux")]
-mod torture;
 mod usage;
 mod users;
 mod watches;

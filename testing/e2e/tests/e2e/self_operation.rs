@@ -1,23 +1,19 @@
 //! A cluster that readmits, adds and exchanges its members, compacts, and says who wrote a key.
 
-use std::time::Duration;
-
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::request_op::Request;
 use raft_api::membership::ShowRequest;
 use raft_server::tls::{AUTHORITY, found, node};
-use raft_tests::{Cluster, Load, Settings, ended, eventually, http, raftctl};
+use raft_tests::{Cluster, Settings, ended, eventually, http, raftctl};
 use tokio::process::Command;
-use tokio::time::Instant;
 
-use crate::dist::stateful_set_flags;
 use crate::kv::{delete, op, put, range, value_is};
 use crate::users::lock;
 
 pub(crate) const SECRET: &str = "--join-secret=sixteen-characters";
 
 /// Starts three members, and gives all places one command line, which lists these three.
-async fn cluster(settings: Settings, flags: &[&str]) -> Cluster {
+pub(crate) async fn cluster(settings: Settings, flags: &[&str]) -> Cluster {
     let flags = ["--initial-cluster-state=auto"].iter().chain(flags).map(|it| (*it).to_owned());
     let mut cluster = Cluster::start(Settings { flags: flags.collect(), ..settings }).await;
     (3..cluster.len()).for_each(|member| set_flags(&mut cluster, member, &[]));
@@ -62,57 +58,6 @@ pub(crate) async fn member_command(cluster: &Cluster, words: &[&str]) {
     let output =
         command.args(["--endpoints", &cluster.url(0), "member"]).args(words).output().await;
     assert!(output.as_ref().unwrap().status.success(), "{output:?}");
-}
-
-/// The members have the flags and the timeouts of the manifest, with other addresses.
-#[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::print_stderr, reason = "the manual names these times")]
-async fn the_stateful_set_heals_and_grows_without_an_operator() {
-    let is_local = |flag: &&str| {
-        ["--name=", "--data-dir=", "-urls=", "--initial-cluster="]
-            .iter()
-            .any(|it| flag.contains(it))
-    };
-    let shipped = stateful_set_flags();
-    let flags: Vec<&str> =
-        shipped.iter().map(String::as_str).filter(|flag| !is_local(flag)).collect();
-    let settings =
-        Settings { spares: 3, heartbeat_ms: 100, election_ms: 1000, ..Settings::default() };
-    let mut cluster = cluster(settings, &[&flags[..], &[SECRET]].concat()).await;
-    let load = Load::start("load/", &cluster.urls()[..3], 1, 16);
-    let healed = async |step: &str, began: Instant| {
-        eprintln!("{step}: healed in {:.1?}", began.elapsed());
-        assert!(began.elapsed() < Duration::from_secs(30), "{step} took {:?}", began.elapsed());
-        load.progress(20).await;
-    };
-    for member in 0..3 {
-        let began = Instant::now();
-        cluster.kill(member).await;
-        cluster.wipe(member);
-        cluster.restart(member).await;
-        voters_are(&cluster, &[0, 1, 2]).await;
-        healed("a wiped disk", began).await;
-    }
-    let began = Instant::now();
-    (3..5).for_each(|member| cluster.launch(member));
-    voters_are(&cluster, &[0, 1, 2, 3, 4]).await;
-    healed("five members", began).await;
-
-    start_spare(&mut cluster, 5).await;
-    let (dead, began) = (cluster.leader().await, Instant::now());
-    cluster.kill(dead).await;
-    let others: Vec<usize> = (0..6).filter(|member| *member != dead).collect();
-    voters_are(&cluster, &others).await;
-    healed("a dead leader", began).await;
-    let state = http(cluster.ports().client(5), "GET", "/console/state").await.unwrap().body;
-    assert!(state.contains(&format!("giving the vote of {} (", cluster.name(dead))), "{state}");
-
-    start_spare(&mut cluster, dead).await;
-    let history = load.stop().await;
-    for member in 0..6 {
-        history.check(&cluster.client(member)).await;
-    }
-    voters_are(&cluster, &others).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
