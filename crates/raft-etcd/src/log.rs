@@ -10,7 +10,6 @@
 //!   error.
 //! * An entry replaces an earlier one with its index, and removes those behind it.
 
-use std::fmt;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -48,10 +47,11 @@ pub struct LogEntry {
 }
 
 /// Why a log cannot be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogError {
     /// A file or the directory cannot be read.
+    #[error("{}: {error}", path.display())]
     Io {
         /// The path.
         path: PathBuf,
@@ -59,6 +59,7 @@ pub enum LogError {
         error: io::Error,
     },
     /// A file is damaged.
+    #[error("{}: damaged at byte {at}: {what}", file.display())]
     Damaged {
         /// The file.
         file: PathBuf,
@@ -68,6 +69,7 @@ pub enum LogError {
         what: String,
     },
     /// Entries are missing.
+    #[error("{}: log entry {index} is missing", directory.display())]
     Missing {
         /// The directory.
         directory: PathBuf,
@@ -75,22 +77,6 @@ pub enum LogError {
         index: u64,
     },
 }
-
-impl fmt::Display for LogError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io { path, error } => write!(f, "{}: {error}", path.display()),
-            Self::Damaged { file, at, what } => {
-                write!(f, "{}: damaged at byte {at}: {what}", file.display())
-            }
-            Self::Missing { directory, index } => {
-                write!(f, "{}: log entry {index} is missing", directory.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for LogError {}
 
 #[derive(Clone, PartialEq, Message)]
 struct Record {

@@ -10,7 +10,6 @@
 //! * The directory must not be in use: etcd holds a lock on the database.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,10 +36,11 @@ pub struct StoppedMember {
 }
 
 /// Why the data of a member cannot be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MemberError {
     /// A file cannot be read.
+    #[error("{}: {error}", path.display())]
     Io {
         /// The path.
         path: PathBuf,
@@ -48,8 +48,10 @@ pub enum MemberError {
         error: io::Error,
     },
     /// etcd is running on this directory.
+    #[error("{} is in use by etcd; stop that member, or save a snapshot of it", .0.display())]
     InUse(PathBuf),
     /// The database cannot be read.
+    #[error("{}: {error}", file.display())]
     Database {
         /// The file.
         file: PathBuf,
@@ -57,25 +59,9 @@ pub enum MemberError {
         error: DatabaseError,
     },
     /// The log cannot be read.
+    #[error("{0}")]
     Log(LogError),
 }
-
-impl fmt::Display for MemberError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io { path, error } => write!(f, "{}: {error}", path.display()),
-            Self::InUse(path) => write!(
-                f,
-                "{} is in use by etcd; stop that member, or save a snapshot of it",
-                path.display()
-            ),
-            Self::Database { file, error } => write!(f, "{}: {error}", file.display()),
-            Self::Log(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for MemberError {}
 
 impl From<LogError> for MemberError {
     fn from(error: LogError) -> Self {

@@ -5,7 +5,6 @@
 //! * A page that has lost entries is noted and read, so that an operator can take what is left.
 //! * The list of free pages is not read: trees alone say what is in use.
 
-use std::fmt;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::RangeInclusive;
 
@@ -30,16 +29,20 @@ pub struct Database<R> {
 }
 
 /// Why a database cannot be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DatabaseError {
     /// The file cannot be read.
+    #[error("{0}")]
     Io(io::Error),
     /// The file is not a bbolt database.
+    #[error("not a database or snapshot of etcd")]
     Foreign,
     /// The file is a bbolt database of a kind that this program does not read.
+    #[error("{0}")]
     Unsupported(String),
     /// A page is damaged.
+    #[error("damaged at page {page}: {what}")]
     Damaged {
         /// The number of the page.
         page: u64,
@@ -47,11 +50,20 @@ pub enum DatabaseError {
         what: String,
     },
     /// The file has no valid hash at its end, as a snapshot file has.
+    #[error(
+        "{}",
+        if *is_missing {
+            "a database of etcd without the hash that a snapshot has at its end"
+        } else {
+            "damaged: the hash at the end is that of another content"
+        }
+    )]
     Hash {
         /// Whether there is no hash at all, as in a copy of a member's database.
         is_missing: bool,
     },
     /// An entry is not what etcd keeps in this bucket.
+    #[error("damaged in bucket {bucket}: {what}")]
     Content {
         /// The bucket.
         bucket: &'static str,
@@ -59,40 +71,15 @@ pub enum DatabaseError {
         what: String,
     },
     /// A snapshot file has a length, in bytes, that no database has, with or without a hash.
+    #[error("damaged: {0} bytes are not whole pages and a hash, so the file was cut or extended")]
     Length(u64),
     /// The database can be read, but has lost records; the text has the proof.
+    #[error(
+        "damaged: {0}, so keys may be missing or out of date; use the data of another member, or \
+         restore what is left with --accept-data-loss"
+    )]
     Lost(String),
 }
-
-impl fmt::Display for DatabaseError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => error.fmt(f),
-            Self::Foreign => f.write_str("not a database or snapshot of etcd"),
-            Self::Unsupported(what) => f.write_str(what),
-            Self::Damaged { page, what } => write!(f, "damaged at page {page}: {what}"),
-            Self::Hash { is_missing: true } => {
-                f.write_str("a database of etcd without the hash that a snapshot has at its end")
-            }
-            Self::Hash { is_missing: false } => {
-                f.write_str("damaged: the hash at the end is that of another content")
-            }
-            Self::Content { bucket, what } => write!(f, "damaged in bucket {bucket}: {what}"),
-            Self::Length(bytes) => write!(
-                f,
-                "damaged: {bytes} bytes are not whole pages and a hash, so the file was cut or \
-                 extended"
-            ),
-            Self::Lost(proof) => write!(
-                f,
-                "damaged: {proof}, so keys may be missing or out of date; use the data of another \
-                 member, or restore what is left with --accept-data-loss"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for DatabaseError {}
 
 impl DatabaseError {
     /// Whether the file is damaged; otherwise it is another one, or cannot be read.

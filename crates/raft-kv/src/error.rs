@@ -10,26 +10,34 @@ use core::fmt;
 use crate::LEASE_TTL_MAX;
 
 /// The reason why the store refuses a request. The store is unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
     /// The request, an operation or a compare has no key.
+    #[error("the key is empty")]
     EmptyKey,
     /// `ignore_value` or `ignore_lease` was used with a key that does not exist, or an operation of
     /// a transaction is empty.
+    #[error("the key does not exist")]
     KeyNotFound,
     /// `ignore_value` together with a value.
+    #[error("ignore_value is set, but a value is given")]
     ValueProvided,
     /// `ignore_lease` together with a lease.
+    #[error("ignore_lease is set, but a lease is given")]
     LeaseProvided,
     /// The transaction exceeds [`Limits`](crate::Limits), or is nested deeper than
     /// [`TXN_DEPTH_MAX`](crate::TXN_DEPTH_MAX).
+    #[error("too many operations in one transaction")]
     TooManyOps,
     /// The transaction writes a key twice: two puts, or a put and a delete.
+    #[error("the transaction writes one key twice")]
     DuplicateKey,
     /// Unknown sort order or sort target.
+    #[error("unknown sort order or sort target")]
     InvalidSortOption,
     /// The revision was compacted.
+    #[error("revision {requested} is compacted, the oldest is {compacted}")]
     Compacted {
         /// The requested revision.
         requested: i64,
@@ -37,6 +45,7 @@ pub enum RequestError {
         compacted: i64,
     },
     /// The revision is higher than the current one.
+    #[error("revision {requested} is in the future, the newest is {current}")]
     FutureRevision {
         /// The requested revision.
         requested: i64,
@@ -44,59 +53,33 @@ pub enum RequestError {
         current: i64,
     },
     /// The lease does not exist.
+    #[error("lease {lease} does not exist")]
     LeaseNotFound {
         /// The id of the lease.
         lease: i64,
     },
     /// A transaction that writes was sent as a query.
+    #[error("a query cannot write: propose the transaction as a command")]
     WriteInQuery,
     /// The command or query cannot be decoded.
+    #[error("cannot decode the request")]
     Unreadable,
     /// A lease with this id exists already.
+    #[error("lease {lease} exists already")]
     LeaseExists {
         /// The id of the lease.
         lease: i64,
     },
     /// The time to live exceeds [`LEASE_TTL_MAX`].
+    #[error("lease TTL of {ttl} s exceeds the limit of {LEASE_TTL_MAX} s")]
     LeaseTtlTooLarge {
         /// The requested time to live, in seconds.
         ttl: i64,
     },
     /// The user has no permission, or a change of users and roles is invalid.
+    #[error("{0}")]
     Auth(AuthError),
 }
-
-impl fmt::Display for RequestError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::EmptyKey => write!(formatter, "the key is empty"),
-            Self::KeyNotFound => write!(formatter, "the key does not exist"),
-            Self::ValueProvided => write!(formatter, "ignore_value is set, but a value is given"),
-            Self::LeaseProvided => write!(formatter, "ignore_lease is set, but a lease is given"),
-            Self::TooManyOps => write!(formatter, "too many operations in one transaction"),
-            Self::DuplicateKey => write!(formatter, "the transaction writes one key twice"),
-            Self::InvalidSortOption => write!(formatter, "unknown sort order or sort target"),
-            Self::Compacted { requested, compacted } => {
-                write!(formatter, "revision {requested} is compacted, the oldest is {compacted}")
-            }
-            Self::FutureRevision { requested, current } => {
-                write!(formatter, "revision {requested} is in the future, the newest is {current}")
-            }
-            Self::LeaseNotFound { lease } => write!(formatter, "lease {lease} does not exist"),
-            Self::LeaseExists { lease } => write!(formatter, "lease {lease} exists already"),
-            Self::LeaseTtlTooLarge { ttl } => {
-                write!(formatter, "lease TTL of {ttl} s exceeds the limit of {LEASE_TTL_MAX} s")
-            }
-            Self::WriteInQuery => {
-                write!(formatter, "a query cannot write: propose the transaction as a command")
-            }
-            Self::Unreadable => write!(formatter, "cannot decode the request"),
-            Self::Auth(error) => error.fmt(formatter),
-        }
-    }
-}
-
-impl Error for RequestError {}
 
 impl From<AuthError> for RequestError {
     fn from(error: AuthError) -> Self {
@@ -168,10 +151,11 @@ auth_errors! {
 impl Error for AuthError {}
 
 /// The reason why bytes cannot be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
     /// The bytes have an unsupported format version.
+    #[error("format version {found}, this build reads up to {known}")]
     UnknownVersion {
         /// The version in the bytes.
         found: u8,
@@ -179,6 +163,7 @@ pub enum DecodeError {
         known: u8,
     },
     /// The bytes contain an unknown kind.
+    #[error("unknown kind {found} of {what}")]
     UnknownKind {
         /// The item that has the kind.
         what: &'static str,
@@ -186,6 +171,7 @@ pub enum DecodeError {
         found: u8,
     },
     /// The bytes are truncated.
+    #[error("byte {at}: expected {needed} more, but {left} bytes are left")]
     Truncated {
         /// The offset in bytes.
         at: usize,
@@ -195,6 +181,7 @@ pub enum DecodeError {
         left: usize,
     },
     /// The bytes are not a valid encoding.
+    #[error("byte {at}: {what}")]
     Malformed {
         /// The offset in bytes.
         at: usize,
@@ -202,28 +189,9 @@ pub enum DecodeError {
         what: &'static str,
     },
     /// Transactions are nested deeper than [`TXN_DEPTH_MAX`](crate::TXN_DEPTH_MAX).
+    #[error("transactions nested deeper than {max}")]
     TooDeep {
         /// The maximum nesting.
         max: usize,
     },
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownVersion { found, known } => {
-                write!(formatter, "format version {found}, this build reads up to {known}")
-            }
-            Self::UnknownKind { what, found } => {
-                write!(formatter, "unknown kind {found} of {what}")
-            }
-            Self::Truncated { at, needed, left } => {
-                write!(formatter, "byte {at}: expected {needed} more, but {left} bytes are left")
-            }
-            Self::Malformed { at, what } => write!(formatter, "byte {at}: {what}"),
-            Self::TooDeep { max } => write!(formatter, "transactions nested deeper than {max}"),
-        }
-    }
-}
-
-impl Error for DecodeError {}

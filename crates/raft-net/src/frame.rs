@@ -9,7 +9,6 @@
 //!   received bytes.
 //! * The header has the same format in every protocol version.
 
-use std::fmt;
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -91,18 +90,23 @@ impl Frame {
 }
 
 /// The reason why a frame is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
     /// The frame exceeds the size limit.
+    #[error("frame of {found} bytes, the limit is {bytes_max}")]
     Oversize { found: u64, bytes_max: u64 },
     /// The checksum is wrong.
+    #[error("frame has checksum {found:08x}, expected {computed:08x}")]
     Checksum { found: u32, computed: u32 },
     /// The version is not the negotiated one.
+    #[error("frame of version {found}, negotiated was {agreed}")]
     Version { found: u8, agreed: u8 },
     /// The kind is unknown or unexpected.
+    #[error("unexpected frame of kind {0}")]
     Kind(u8),
     /// The body cannot be decoded.
-    Body(CodecError),
+    #[error("invalid frame: {0}")]
+    Body(#[from] CodecError),
 }
 
 impl FrameError {
@@ -120,30 +124,6 @@ impl FrameError {
             Self::Kind(_) => Fault::Kind,
             Self::Body(_) => Fault::Malformed,
         }
-    }
-}
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Oversize { found, bytes_max } => {
-                write!(f, "frame of {found} bytes, the limit is {bytes_max}")
-            }
-            Self::Checksum { found, computed } => {
-                write!(f, "frame has checksum {found:08x}, expected {computed:08x}")
-            }
-            Self::Version { found, agreed } => {
-                write!(f, "frame of version {found}, negotiated was {agreed}")
-            }
-            Self::Kind(kind) => write!(f, "unexpected frame of kind {kind}"),
-            Self::Body(error) => write!(f, "invalid frame: {error}"),
-        }
-    }
-}
-
-impl From<CodecError> for FrameError {
-    fn from(error: CodecError) -> Self {
-        Self::Body(error)
     }
 }
 

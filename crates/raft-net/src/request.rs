@@ -28,22 +28,13 @@ impl fmt::Debug for HandlerSlot {
 }
 
 /// Why a request has no response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
     /// It was not sent: the node is unreachable, or runs a release that accepts no requests.
+    #[error("the request was not sent")]
     NotSent,
     /// It was sent, and the connection was lost before the response arrived.
+    #[error("the connection was lost before the response arrived")]
     NoResponse,
 }
-
-impl fmt::Display for RequestError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NotSent => "the request was not sent",
-            Self::NoResponse => "the connection was lost before the response arrived",
-        })
-    }
-}
-
-impl std::error::Error for RequestError {}

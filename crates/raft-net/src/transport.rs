@@ -144,10 +144,11 @@ impl PeerAddress {
 }
 
 /// The reason why a message was not queued. It was not delivered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
     /// The queue to that node is full.
+    #[error("the queue to {to} is full: {queued_bytes} of {bytes_max} bytes")]
     Full {
         /// The addressee.
         to: NodeId,
@@ -157,6 +158,7 @@ pub enum SendError {
         bytes_max: u64,
     },
     /// The message exceeds the maximum size of a frame.
+    #[error("the message to {to} has {bytes} bytes, the limit is {bytes_max}")]
     TooLarge {
         /// The addressee.
         to: NodeId,
@@ -166,36 +168,21 @@ pub enum SendError {
         bytes_max: u64,
     },
     /// The node is neither in the peer list nor known from a handshake.
+    #[error("{to} is not in the roster")]
     Unknown {
         /// The addressee.
         to: NodeId,
     },
     /// There is no connection to the node.
+    #[error("{to} is unreachable")]
     Down {
         /// The addressee.
         to: NodeId,
     },
     /// The transport is not running.
+    #[error("the transport is not running")]
     Stopped,
 }
-
-impl fmt::Display for SendError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Full { to, queued_bytes, bytes_max } => {
-                write!(f, "the queue to {to} is full: {queued_bytes} of {bytes_max} bytes")
-            }
-            Self::TooLarge { to, bytes, bytes_max } => {
-                write!(f, "the message to {to} has {bytes} bytes, the limit is {bytes_max}")
-            }
-            Self::Unknown { to } => write!(f, "{to} is not in the roster"),
-            Self::Down { to } => write!(f, "{to} is unreachable"),
-            Self::Stopped => f.write_str("the transport is not running"),
-        }
-    }
-}
-
-impl std::error::Error for SendError {}
 
 /// The reason why a transport could not start.
 #[derive(Debug)]

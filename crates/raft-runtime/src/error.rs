@@ -138,32 +138,39 @@ impl fmt::Display for WriteError {
 impl std::error::Error for WriteError {}
 
 /// The error of a read. Reads change nothing and can always be retried.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
     /// No leader was known within the time limit.
+    #[error("no leader is known")]
     NoLeader,
     /// The read was not confirmed by a quorum, or the state machine did not catch up, within the
     /// time limit.
+    #[error("no quorum confirmed the read within {after:?}")]
     TimedOut {
         /// The time limit.
         after: Duration,
     },
     /// Too many reads are pending (`waiting_reads_max`).
+    #[error("too many reads are pending")]
     Overloaded,
     /// Lease reads are disabled; see
     /// [`RaftConfig::with_lease_reads`](crate::RaftConfig::with_lease_reads).
+    #[error("lease reads are disabled: configure them with with_lease_reads")]
     LeaseDisabled,
     /// The node stopped. On a host, only this group may have: for example, its replica has moved.
+    #[error("the node stopped or left the group")]
     Stopped,
     /// The other members refuse this node, because its disk is not the one that they know:
     /// [`Raft::readmit_member`](crate::Raft::readmit_member) at another node admits it. Or one of
     /// its [troubles](crate::Raft::troubles) keeps it out of the group.
+    #[error("{reason}")]
     NotAdmitted {
         /// The cause and the remedy.
         reason: String,
     },
     /// The [database](crate::database::Database) gave no view of its state.
+    #[error("the database cannot be read: {reason}")]
     Database {
         /// Its error.
         reason: String,
@@ -176,24 +183,6 @@ impl ReadError {
         Outcome::NotApplied
     }
 }
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoLeader => f.write_str("no leader is known"),
-            Self::TimedOut { after } => write!(f, "no quorum confirmed the read within {after:?}"),
-            Self::Overloaded => f.write_str("too many reads are pending"),
-            Self::LeaseDisabled => {
-                f.write_str("lease reads are disabled: configure them with with_lease_reads")
-            }
-            Self::NotAdmitted { reason } => f.write_str(reason),
-            Self::Database { reason } => write!(f, "the database cannot be read: {reason}"),
-            Self::Stopped => f.write_str("the node stopped or left the group"),
-        }
-    }
-}
-
-impl std::error::Error for ReadError {}
 
 /// The error of a membership change. [`outcome`](Self::outcome) tells whether it took effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -247,51 +236,49 @@ impl fmt::Display for ChangeError {
 impl std::error::Error for ChangeError {}
 
 /// The error of a leadership transfer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
     /// The transfer was refused.
+    #[error("{0}")]
     Refused(raft_core::TransferError),
     /// The target did not take over in time. This node remains leader.
+    #[error("{to} did not become leader in time")]
     NotTaken {
         /// The target of the transfer.
         to: NodeId,
     },
     /// Another node became leader.
+    #[error("{leader} became leader instead")]
     OtherLeader {
         /// The new leader.
         leader: NodeId,
     },
     /// No new leader was known within the time limit.
+    #[error("no new leader within {after:?}")]
     TimedOut {
         /// The time limit.
         after: Duration,
     },
     /// The node stopped. On a host, only this group may have: for example, its replica has moved.
+    #[error("the node stopped")]
     Stopped,
 }
 
-impl fmt::Display for TransferError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(reason) => write!(f, "{reason}"),
-            Self::NotTaken { to } => write!(f, "{to} did not become leader in time"),
-            Self::OtherLeader { leader } => write!(f, "{leader} became leader instead"),
-            Self::TimedOut { after } => write!(f, "no new leader within {after:?}"),
-            Self::Stopped => f.write_str("the node stopped"),
-        }
-    }
-}
-
-impl std::error::Error for TransferError {}
-
 /// The reason why a node could not start. The storage is unchanged, except that an empty one may
-/// have an identity now.
+/// have an identity now. The text includes all causes.
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// A required part was not passed to the builder.
+    #[error("the builder needs a {0}")]
     Missing(&'static str),
     /// No transport was passed to the builder, and the configuration has no address for this node.
+    #[error(
+        "the configuration has no address for {node} (it has those of: {}); add it with \
+         with_addresses or join_at, or pass a transport",
+        listed(known)
+    )]
     NoAddress {
         /// This node.
         node: NodeId,
@@ -299,10 +286,16 @@ pub enum StartError {
         known: Vec<NodeId>,
     },
     /// The configuration is invalid, or does not match the storage.
-    Config(ConfigError),
+    #[error("configuration: {0}")]
+    Config(#[source] ConfigError),
     /// The storage cannot be read or written.
-    Storage(StorageError),
+    #[error("cannot open the log: {}", with_causes(.0))]
+    Storage(#[source] StorageError),
     /// The storage belongs to another node or another cluster.
+    #[error(
+        "this disk belongs to {disk}, but the configuration says {node} of cluster {cluster}: use \
+         the data directory of this node, or an empty one, which a bootstrap always needs"
+    )]
     ForeignDisk {
         /// The identity in the storage.
         disk: Identity,
@@ -312,30 +305,50 @@ pub enum StartError {
         cluster: raft_core::ClusterId,
     },
     /// The snapshots cannot be read, or the state machine cannot be restored from the newest one.
+    #[error("cannot restore the state machine: {0}")]
     Snapshot(String),
     /// The types of this program are incompatible with the stored commands or state.
+    #[error(
+        "{0}: this program cannot read the stored data. Add variants at the end of an enum, keep \
+         the old name of a renamed part with #[serde(rename)], and put a changed type into a new \
+         variant; another encoding needs a new group"
+    )]
     Types(String),
     /// [`force_new_cluster`](crate::force_new_cluster) cannot use the source or the target.
+    #[error("{0}")]
     Refound(Box<RefoundError>),
     /// The transport could not start.
-    Transport(NetError),
+    #[error("cannot start the transport: {}", with_causes(.0))]
+    Transport(#[source] NetError),
     /// The operating system provided no random numbers or no thread.
+    #[error("operating system: {0}")]
     System(String),
     /// The group runs on this node already.
+    #[error("group {group} runs already")]
     AlreadyRunning {
         /// The group.
         group: GroupId,
     },
     /// The node has stopped, so it can start no group.
+    #[error("the node has stopped")]
     Stopped,
     /// The group still counts on this node, which therefore keeps its data.
+    #[error(
+        "this node is a member of group {group}, which may need its data: {}",
+        way_out(error.as_ref())
+    )]
     StillMember {
         /// The group.
         group: GroupId,
         /// Why this node could not be removed from it; `None` if the group does not run here.
+        #[source]
         error: Option<ChangeError>,
     },
     /// The group holds the part of a split whose new group has not begun.
+    #[error(
+        "group {group} holds the data of group {new}, which has not begun: start the members of \
+         that, or call `recover`"
+    )]
     Splits {
         /// The group.
         group: GroupId,
@@ -343,6 +356,10 @@ pub enum StartError {
         new: GroupId,
     },
     /// A backup has the part of a group that was split off since.
+    #[error(
+        "the backup of group {group} has the part that group {new} serves: take that part out of \
+         it, or first delete group {new} and those that were split from it"
+    )]
     HasPart {
         /// The group.
         group: GroupId,
@@ -350,6 +367,10 @@ pub enum StartError {
         new: GroupId,
     },
     /// The copy of a replica cannot be written, so it was not discarded.
+    #[error(
+        "cannot keep a copy of group {group}: {reason}; free some space, or use `without_copies` \
+         or `force_remove`"
+    )]
     NoCopy {
         /// The group.
         group: GroupId,
@@ -357,6 +378,10 @@ pub enum StartError {
         reason: String,
     },
     /// The database of a replica cannot be deleted, so its log was kept, too.
+    #[error(
+        "cannot delete the database of group {group}: {error}; delete its files, and call \
+         `force_remove`"
+    )]
     Database {
         /// The group.
         group: GroupId,
@@ -365,6 +390,11 @@ pub enum StartError {
     },
     /// This node has left the group, or waits to be added to it, and can only come back as a new
     /// member.
+    #[error(
+        "this node has voted in group {group} before and has no data of it, so it cannot create \
+         it: if the group still runs, add this node as a member; if it has ended, call \
+         restore_group or use another group id"
+    )]
     HasLeft {
         /// The group.
         group: GroupId,
@@ -390,79 +420,16 @@ impl From<IdentifyError> for StartError {
     }
 }
 
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Missing(part) => write!(f, "the builder needs a {part}"),
-            Self::NoAddress { node, known } => {
-                let known: Vec<String> = known.iter().map(ToString::to_string).collect();
-                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-                write!(
-                    f,
-                    "the configuration has no address for {node} (it has those of: {known}); add \
-                     it with with_addresses or join_at, or pass a transport"
-                )
-            }
-            Self::Config(error) => write!(f, "configuration: {error}"),
-            Self::Storage(error) => write!(f, "cannot open the log: {}", with_causes(error)),
-            Self::ForeignDisk { disk, node, cluster } => write!(
-                f,
-                "this disk belongs to {disk}, but the configuration says {node} of cluster \
-                 {cluster}: use the data directory of this node, or an empty one, which a \
-                 bootstrap always needs"
-            ),
-            Self::Snapshot(what) => write!(f, "cannot restore the state machine: {what}"),
-            Self::Types(difference) => write!(
-                f,
-                "{difference}: this program cannot read the stored data. Add variants at the end \
-                 of an enum, keep the old name of a renamed part with #[serde(rename)], and put a \
-                 changed type into a new variant; another encoding needs a new group"
-            ),
-            Self::Refound(error) => error.fmt(f),
-            Self::Transport(error) => {
-                write!(f, "cannot start the transport: {}", with_causes(error))
-            }
-            Self::System(what) => write!(f, "operating system: {what}"),
-            Self::AlreadyRunning { group } => write!(f, "group {group} runs already"),
-            Self::Stopped => f.write_str("the node has stopped"),
-            Self::Splits { group, new } => write!(
-                f,
-                "group {group} holds the data of group {new}, which has not begun: start the \
-                 members of that, or call `recover`"
-            ),
-            Self::StillMember { group, error } => {
-                write!(f, "this node is a member of group {group}, which may need its data: ")?;
-                match error {
-                    Some(error) => write!(f, "it cannot leave: {}", with_causes(error)),
-                    None => f.write_str(
-                        "start the group, so that the node can leave it; if it cannot run, remove \
-                         this node on another member and call force_remove",
-                    ),
-                }
-            }
-            Self::HasPart { group, new } => write!(
-                f,
-                "the backup of group {group} has the part that group {new} serves: take that part \
-                 out of it, or first delete group {new} and those that were split from it"
-            ),
-            Self::NoCopy { group, reason } => write!(
-                f,
-                "cannot keep a copy of group {group}: {reason}; free some space, or use \
-                 `without_copies` or `force_remove`"
-            ),
-            Self::Database { group, error } => write!(
-                f,
-                "cannot delete the database of group {group}: {error}; delete its files, and \
-                 call `force_remove`"
-            ),
-            Self::HasLeft { group } => write!(
-                f,
-                "this node has voted in group {group} before and has no data of it, so it cannot \
-                 create it: if the group still runs, add this node as a member; if it has ended, \
-                 call restore_group or use another group id"
-            ),
-        }
-    }
+fn listed(nodes: &[NodeId]) -> String {
+    let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    if nodes.is_empty() { "none".to_owned() } else { nodes.join(", ") }
+}
+
+/// Why a member could not leave its group, or what the caller has to do first.
+fn way_out(error: Option<&ChangeError>) -> String {
+    let remedy = "start the group, so that the node can leave it; if it cannot run, remove this \
+                  node on another member and call force_remove";
+    error.map_or_else(|| remedy.to_owned(), |it| format!("it cannot leave: {}", with_causes(it)))
 }
 
 /// Formats an error with all its causes, except for those that its text already contains.
@@ -477,45 +444,34 @@ fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// The text includes all causes. `source` also returns a cause that is an error of its own type.
-impl std::error::Error for StartError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Config(error) => Some(error),
-            Self::Storage(error) => Some(error),
-            Self::Transport(error) => Some(error),
-            Self::StillMember { error, .. } => Some(error.as_ref()?),
-            Self::Refound(_)
-            | Self::Missing(_)
-            | Self::NoAddress { .. }
-            | Self::ForeignDisk { .. }
-            | Self::Snapshot(_)
-            | Self::Types(_)
-            | Self::System(_)
-            | Self::AlreadyRunning { .. }
-            | Self::Splits { .. }
-            | Self::HasLeft { .. }
-            | Self::HasPart { .. }
-            | Self::NoCopy { .. }
-            | Self::Database { .. }
-            | Self::Stopped => None,
-        }
-    }
-}
-
 /// The error of an operation on the groups of a cluster. What it has done so far stays, and it can
 /// be repeated.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OperationError {
     /// The arguments are wrong; the text says why.
+    #[error("{0}")]
     Invalid(String),
     /// Each of the given nodes has a replica of these groups already. All other groups are done.
+    #[error(
+        "{} groups, the first of them {}, have a replica on each of the given nodes already: give \
+         another node",
+        .0.len(),
+        .0.first().copied().unwrap_or_default()
+    )]
     NoPlace(Vec<GroupId>),
     /// The nodes have several histories of these groups, or have given their ids to other members.
     /// They were left alone, and all other groups are done.
+    #[error(
+        "{} groups, the first of them {}, have several histories, or were created with other \
+         members: compare `list` on each node, `discard` the replicas that do not count, and \
+         repeat the call",
+        .0.len(),
+        .0.first().copied().unwrap_or_default()
+    )]
     Conflict(Vec<GroupId>),
     /// A node cannot do its part.
+    #[error("{node}: {reason}")]
     Failed {
         /// The node.
         node: NodeId,
@@ -523,35 +479,9 @@ pub enum OperationError {
         reason: String,
     },
     /// This node has stopped.
+    #[error("this node has stopped: repeat the call on another one")]
     Stopped,
 }
-
-impl fmt::Display for OperationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Invalid(what) => f.write_str(what),
-            Self::NoPlace(groups) => write!(
-                f,
-                "{} groups, the first of them {}, have a replica on each of the given nodes \
-                 already: give another node",
-                groups.len(),
-                groups.first().copied().unwrap_or_default()
-            ),
-            Self::Conflict(groups) => write!(
-                f,
-                "{} groups, the first of them {}, have several histories, or were created with \
-                 other members: compare `list` on each node, `discard` the replicas that do not \
-                 count, and repeat the call",
-                groups.len(),
-                groups.first().copied().unwrap_or_default()
-            ),
-            Self::Failed { node, reason } => write!(f, "{node}: {reason}"),
-            Self::Stopped => f.write_str("this node has stopped: repeat the call on another one"),
-        }
-    }
-}
-
-impl std::error::Error for OperationError {}
 
 /// How a node stopped.
 #[derive(Clone, Debug)]

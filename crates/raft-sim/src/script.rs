@@ -45,7 +45,8 @@ enum Line {
 }
 
 /// Why a script cannot be played, or differs from its expected events.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}:{line}: {what}", path.display())]
 pub struct ScriptError {
     /// Path of the script.
     pub path: PathBuf,
@@ -54,14 +55,6 @@ pub struct ScriptError {
     /// The error.
     pub what: String,
 }
-
-impl fmt::Display for ScriptError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: {}", self.path.display(), self.line, self.what)
-    }
-}
-
-impl std::error::Error for ScriptError {}
 
 impl Script {
     /// Reads a script from a file.

@@ -8,7 +8,6 @@
 //! * The identity is written first: an interrupted disk belongs to the new cluster but is empty.
 //!   Its node waits, and never begins with an empty log.
 
-use core::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -26,34 +25,25 @@ use crate::{Applier, SnapshotManager, Storage, StorageError};
 pub const FIRST: EntryId = EntryId::new(Term::new(1), Index::new(1));
 
 /// Why a storage cannot be initialized with a state.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BootstrapError {
     /// The storage already belongs to a node.
+    #[error("this disk belongs to {disk} already")]
     NotBlank {
         /// Identity of the node that owns the disk.
         disk: Identity,
     },
     /// The disk failed.
+    #[error("{0}")]
     Storage(StorageError),
     /// The snapshot could not be written.
+    #[error("{0}")]
     Snapshot(SnapshotError),
     /// The state machine returned an error.
+    #[error("{0}")]
     StateMachine(FatalError),
 }
-
-impl fmt::Display for BootstrapError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotBlank { disk } => write!(f, "this disk belongs to {disk} already"),
-            Self::Storage(error) => error.fmt(f),
-            Self::Snapshot(error) => error.fmt(f),
-            Self::StateMachine(halt) => halt.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for BootstrapError {}
 
 /// Initializes an empty storage with its owner, a first membership, and the state of `machine` as
 /// its first snapshot. Durable on return.

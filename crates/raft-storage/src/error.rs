@@ -167,7 +167,8 @@ pub struct Corruption {
 }
 
 /// A violation of a rule of the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{rule} (the log ends at {last}, the write has {found})")]
 pub struct RuleError {
     /// The rule, as a sentence.
     pub rule: &'static str,
@@ -329,11 +330,3 @@ impl fmt::Display for Corruption {
         Ok(())
     }
 }
-
-impl fmt::Display for RuleError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (the log ends at {}, the write has {})", self.rule, self.last, self.found)
-    }
-}
-
-impl std::error::Error for RuleError {}

@@ -13,7 +13,6 @@
 //! * The identity is written first: an interrupted copy belongs to the new cluster but is
 //!   incomplete. The caller writes it to a directory from which no node starts.
 
-use core::fmt;
 use std::sync::Arc;
 
 use raft_core::{
@@ -34,43 +33,34 @@ pub struct NewCluster {
 }
 
 /// Why a new cluster cannot be created from a survivor.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ForceNewClusterError {
     /// The new disk has an owner.
+    #[error("the new disk belongs to {disk} already")]
     NotBlank {
         /// Identity of the node that owns the disk.
         disk: Identity,
     },
     /// The log of the survivor does not allow it; the text has the reason.
+    #[error("{0}")]
     Unfit(&'static str),
     /// The log does not hold an entry that it should.
+    #[error("the log does not hold entry {index}")]
     Gap {
         /// The first that is missing.
         index: Index,
     },
     /// The disk of the survivor failed.
+    #[error("the disk of the survivor: {0}")]
     Source(StorageError),
     /// The new disk failed.
+    #[error("the new disk: {0}")]
     Target(StorageError),
     /// The snapshot could not be read or written.
+    #[error("{0}")]
     Snapshot(SnapshotError),
 }
-
-impl fmt::Display for ForceNewClusterError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotBlank { disk } => write!(f, "the new disk belongs to {disk} already"),
-            Self::Unfit(what) => f.write_str(what),
-            Self::Gap { index } => write!(f, "the log does not hold entry {index}"),
-            Self::Source(error) => write!(f, "the disk of the survivor: {error}"),
-            Self::Target(error) => write!(f, "the new disk: {error}"),
-            Self::Snapshot(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ForceNewClusterError {}
 
 /// Copies snapshot and log of `source` to the empty storage `target`, gives it to `identity` and
 /// makes its node the only voter, by an entry of `term`. Entries keep their ids; memberships among

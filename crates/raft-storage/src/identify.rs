@@ -3,16 +3,15 @@
 //! A disk belongs to one node of one cluster for ever. An empty one is given to the first node that
 //! starts with it, under a new incarnation.
 
-use core::fmt;
-
 use raft_core::{ClusterId, Identity, Incarnation, NodeId, Peer};
 
 use crate::{Storage, StorageError};
 
 /// Why a node must not start from this disk.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum IdentifyError {
     /// The disk belongs to another node or another cluster.
+    #[error("this disk belongs to {disk}, but {node} of cluster {cluster} starts")]
     Foreign {
         /// Identity of the node that owns the disk.
         disk: Identity,
@@ -22,21 +21,9 @@ pub enum IdentifyError {
         cluster: ClusterId,
     },
     /// The identity could not be written.
+    #[error("{0}")]
     Storage(StorageError),
 }
-
-impl fmt::Display for IdentifyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Foreign { disk, node, cluster } => {
-                write!(f, "this disk belongs to {disk}, but {node} of cluster {cluster} starts")
-            }
-            Self::Storage(error) => fmt::Display::fmt(error, f),
-        }
-    }
-}
-
-impl std::error::Error for IdentifyError {}
 
 /// Gives a blank disk its identity, and compares that of any other.
 ///

@@ -2,7 +2,6 @@
 //!
 //! One task per node maintains a *pair* of connections, one per class.
 
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -102,30 +101,23 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
 }
 
 /// The reason why a node could not be connected.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
     /// The TCP connection failed.
+    #[error("{0}")]
     Connect(io::Error),
     /// The TCP connection timed out.
+    #[error("no connection within {0:?}")]
     Slow(Duration),
     /// The handshake failed.
+    #[error("{0}")]
     Handshake(HandshakeError),
     /// The node refused the handshake.
+    #[error("it refused: {0}")]
     Refused(Refusal),
     /// The two connections reached different nodes.
+    #[error("two nodes at one address: {0} and {1}")]
     TwoNodes(Identity, Identity),
-}
-
-impl fmt::Display for DialError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Connect(error) => fmt::Display::fmt(error, f),
-            Self::Slow(limit) => write!(f, "no connection within {limit:?}"),
-            Self::Handshake(error) => fmt::Display::fmt(error, f),
-            Self::Refused(refusal) => write!(f, "it refused: {refusal}"),
-            Self::TwoNodes(one, other) => write!(f, "two nodes at one address: {one} and {other}"),
-        }
-    }
 }
 
 async fn connect_pair(

@@ -2,7 +2,6 @@
 //!
 //! It never reads beyond its last byte.
 
-use std::fmt;
 use std::io;
 use std::time::Duration;
 
@@ -26,22 +25,29 @@ pub(super) const HANDSHAKE_BYTES_MAX: u64 = 1024;
 pub(super) const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 
 /// The reason why a handshake failed without an answer.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     /// The other end uses another protocol.
+    #[error("the other end uses another protocol")]
     NotRaft,
     /// The other end uses TLS, this one plaintext.
+    #[error("it speaks TLS, but this node speaks plaintext")]
     Encrypted,
     /// The TLS handshake failed.
     #[cfg(feature = "tls")]
+    #[error("{0}")]
     Tls(crate::tls::TlsError),
     /// The handshake timed out.
+    #[error("the handshake took longer than {0:?}")]
     Silent(Duration),
     /// The other end sent an invalid frame.
-    Frame(FrameError),
+    #[error("{0}")]
+    Frame(#[from] FrameError),
     /// The other end accepted us, but has another identity or version than requested.
+    #[error("answered with the identity {}", .0.identity)]
     Misplaced(Welcome),
     /// The connection failed.
+    #[error("{0}")]
     Io(io::Error),
 }
 
@@ -83,23 +89,6 @@ impl HandshakeError {
     }
 }
 
-impl fmt::Display for HandshakeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotRaft => f.write_str("the other end uses another protocol"),
-            Self::Encrypted => f.write_str("it speaks TLS, but this node speaks plaintext"),
-            #[cfg(feature = "tls")]
-            Self::Tls(error) => fmt::Display::fmt(error, f),
-            Self::Silent(limit) => write!(f, "the handshake took longer than {limit:?}"),
-            Self::Frame(error) => fmt::Display::fmt(error, f),
-            Self::Misplaced(welcome) => {
-                write!(f, "answered with the identity {}", welcome.identity)
-            }
-            Self::Io(error) => fmt::Display::fmt(error, f),
-        }
-    }
-}
-
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         // With TLS 1.3 a client learns only from the first read that its certificate was rejected.
@@ -109,12 +98,6 @@ impl From<io::Error> for HandshakeError {
             Err(error) => error,
         };
         Self::Io(error)
-    }
-}
-
-impl From<FrameError> for HandshakeError {
-    fn from(error: FrameError) -> Self {
-        Self::Frame(error)
     }
 }
 

@@ -4,7 +4,6 @@
 //! with an invalid identity, which is always refused; the refusal contains the identity of the
 //! other node. The other node keeps no state and only writes a debug log line.
 
-use std::fmt;
 use std::io;
 use std::time::Duration;
 
@@ -25,58 +24,36 @@ use crate::{Class, NetError};
 pub(super) const PROBE_NODE: NodeId = NodeId::new(u64::MAX).expect("it is above zero");
 
 /// The reason why a probe failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProbeError {
     /// Certificates or keys are invalid.
-    Protection(NetError),
+    #[error("{0}")]
+    Protection(#[source] NetError),
     /// The connection failed.
-    Connect(io::Error),
+    #[error("{0}")]
+    Connect(#[source] io::Error),
     /// There was no answer within the time limit.
+    #[error("no answer within {limit:?}")]
     Silent {
         /// The time limit.
         limit: Duration,
     },
     /// The node uses TLS, the probe plaintext.
+    #[error("the node uses TLS, but the probe used plaintext")]
     Encrypted,
     /// The listener does not use the protocol of this crate.
+    #[error("the listener is not a member: {fault}")]
     Foreign {
         /// The mismatch.
         fault: String,
     },
     /// The node has a version that does not send its identity with a refusal.
+    #[error("the node did not send its cluster id: {refusal}")]
     Nameless {
         /// The refusal.
         refusal: Refusal,
     },
-}
-
-impl fmt::Display for ProbeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Protection(error) => fmt::Display::fmt(error, f),
-            Self::Connect(error) => fmt::Display::fmt(error, f),
-            Self::Silent { limit } => write!(f, "no answer within {limit:?}"),
-            Self::Encrypted => f.write_str("the node uses TLS, but the probe used plaintext"),
-            Self::Foreign { fault } => write!(f, "the listener is not a member: {fault}"),
-            Self::Nameless { refusal } => {
-                write!(f, "the node did not send its cluster id: {refusal}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for ProbeError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Protection(error) => Some(error),
-            Self::Connect(error) => Some(error),
-            Self::Silent { .. }
-            | Self::Encrypted
-            | Self::Foreign { .. }
-            | Self::Nameless { .. } => None,
-        }
-    }
 }
 
 impl From<HandshakeError> for ProbeError {

@@ -10,7 +10,6 @@
 //! * A CA in the file must be within its dates, and be allowed to sign.
 
 use std::cell::Cell;
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -283,41 +282,25 @@ const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
 const ANY: &[u8] = &[0x55, 0x1d, 0x25, 0];
 
 /// Why a CA cannot vouch for a certificate that it has signed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
 enum IssuerFault {
+    #[error("the certificate of its CA has expired; renew the CA")]
     Expired,
+    #[error("the certificate of its CA is not valid yet; check the clocks")]
     Early,
+    #[error(
+        "its issuer is no CA for it (basicConstraints or keyUsage of the issuer); let a CA sign \
+         it"
+    )]
     Signs,
+    #[error("its CA does not sign certificates for this use (extendedKeyUsage)")]
     Purpose,
 }
 
-impl fmt::Display for IssuerFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Expired => "the certificate of its CA has expired; renew the CA",
-            Self::Early => "the certificate of its CA is not valid yet; check the clocks",
-            Self::Signs => {
-                "its issuer is no CA for it (basicConstraints or keyUsage of the issuer); let a CA \
-                 sign it"
-            }
-            Self::Purpose => "its CA does not sign certificates for this use (extendedKeyUsage)",
-        })
-    }
-}
-
-impl std::error::Error for IssuerFault {}
-
 /// An error of `webpki` for which `rustls` has no variant.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("its certificate cannot be used: {0:?}")]
 struct Unusable(webpki::Error);
-
-impl fmt::Display for Unusable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "its certificate cannot be used: {:?}", self.0)
-    }
-}
-
-impl std::error::Error for Unusable {}
 
 fn other(error: impl std::error::Error + Send + Sync + 'static) -> Error {
     CertificateError::Other(OtherError(Arc::new(error))).into()
@@ -350,19 +333,12 @@ pub(super) fn refusal(error: webpki::Error) -> Error {
 }
 
 /// A signature that cannot be verified.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "its certificate or CA has an unsupported key or hash; use ECDSA with P-256, P-384 or P-521, \
+     RSA, or Ed25519, and SHA-256"
+)]
 struct Unsupported;
-
-impl fmt::Display for Unsupported {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            "its certificate or CA has an unsupported key or hash; use ECDSA with P-256, P-384 or \
-             P-521, RSA, or Ed25519, and SHA-256",
-        )
-    }
-}
-
-impl std::error::Error for Unsupported {}
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,5 @@
 //! Errors of certificate files and of TLS connections.
 
-use std::error::Error;
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,10 +9,11 @@ use rustls::AlertDescription;
 use crate::Fault;
 
 /// The reason why certificates and keys cannot be loaded.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyringError {
     /// A file cannot be read.
+    #[error("cannot read {}", path.display())]
     File {
         /// The file.
         path: PathBuf,
@@ -22,6 +21,7 @@ pub enum KeyringError {
         source: io::Error,
     },
     /// A file has invalid content.
+    #[error("{} contains no valid {expected} in PEM{why}", path.display())]
     Content {
         /// The file.
         path: PathBuf,
@@ -31,73 +31,66 @@ pub enum KeyringError {
         why: String,
     },
     /// The files do not match, such as a key and a certificate.
+    #[error("unusable certificates or keys: {why}")]
     Unusable {
         /// The mismatch.
         why: String,
     },
     /// Accepting connections requires a certificate, but none is configured.
+    #[error("accepting connections requires a certificate")]
     NoIdentity,
 }
 
-impl fmt::Display for KeyringError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File { path, .. } => write!(f, "cannot read {}", path.display()),
-            Self::Content { path, expected, why } => {
-                write!(f, "{} contains no valid {expected} in PEM{why}", path.display())
-            }
-            Self::Unusable { why } => write!(f, "unusable certificates or keys: {why}"),
-            Self::NoIdentity => f.write_str("accepting connections requires a certificate"),
-        }
-    }
-}
-
-impl Error for KeyringError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            Self::File { source, .. } => Some(source),
-            Self::Content { .. } | Self::Unusable { .. } | Self::NoIdentity => None,
-        }
-    }
-}
-
 /// The reason why a TLS handshake failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
     /// The other end uses plaintext.
+    #[error("it speaks plaintext, but only TLS is spoken here")]
     Plaintext,
     /// The other end uses TLS, but this one plaintext.
+    #[error("it speaks TLS, but only plaintext is spoken here")]
     Encrypted,
     /// The certificate of the other end is missing or invalid.
+    #[error("its certificate was rejected: {why}")]
     Untrusted {
         /// The reason.
         why: String,
     },
     /// The other end rejected the certificate of this end, or there is no common version.
+    #[error("it rejected this end: {why}")]
     Rejected {
         /// The TLS alert.
         why: String,
     },
     /// The other end closed the connection during the handshake, possibly because it does not use
     /// TLS.
+    #[error(
+        "it closed the connection in the TLS handshake: it may use plaintext, or reject the \
+         certificate of this end"
+    )]
     HungUp,
     /// The handshake timed out.
+    #[error("the TLS handshake took longer than {0:?}")]
     Silent(Duration),
     /// The dialled host is not a valid name for a certificate.
+    #[error("no certificate can have the name {host:?}")]
     Name {
         /// The name.
         host: String,
     },
     /// This end has no certificate.
+    #[error("this end has no certificate")]
     NoIdentity,
     /// A violation of the TLS protocol.
+    #[error("TLS: {why}")]
     Protocol {
         /// The violation.
         why: String,
     },
     /// The connection failed.
-    Io(io::Error),
+    #[error("{0}")]
+    Io(#[source] io::Error),
 }
 
 impl TlsError {
@@ -200,41 +193,4 @@ const MEANINGS: [(AlertDescription, &str); 8] = [
 /// The first byte of a TLS record is its type, which is never a printable character.
 const fn is_plaintext(fault: &rustls::Error) -> bool {
     matches!(fault, rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType))
-}
-
-impl fmt::Display for TlsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Plaintext => f.write_str("it speaks plaintext, but only TLS is spoken here"),
-            Self::Encrypted => f.write_str("it speaks TLS, but only plaintext is spoken here"),
-            Self::Untrusted { why } => write!(f, "its certificate was rejected: {why}"),
-            Self::Rejected { why } => write!(f, "it rejected this end: {why}"),
-            Self::HungUp => f.write_str(
-                "it closed the connection in the TLS handshake: it may use plaintext, or reject \
-                 the certificate of this end",
-            ),
-            Self::Silent(limit) => write!(f, "the TLS handshake took longer than {limit:?}"),
-            Self::Name { host } => write!(f, "no certificate can have the name {host:?}"),
-            Self::NoIdentity => f.write_str("this end has no certificate"),
-            Self::Protocol { why } => write!(f, "TLS: {why}"),
-            Self::Io(error) => fmt::Display::fmt(error, f),
-        }
-    }
-}
-
-impl Error for TlsError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            Self::Io(error) => Some(error),
-            Self::Plaintext
-            | Self::Encrypted
-            | Self::Untrusted { .. }
-            | Self::Rejected { .. }
-            | Self::HungUp
-            | Self::Silent(_)
-            | Self::Name { .. }
-            | Self::NoIdentity
-            | Self::Protocol { .. } => None,
-        }
-    }
 }

@@ -1,6 +1,5 @@
 //! Verifies the other end of a connection: its certificate, its host name, and its signature.
 
-use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -46,17 +45,12 @@ impl Verifier {
 }
 
 /// A certificate has none of the allowed names.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "it has none of the allowed names: {}",
+    .0.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+)]
 struct NameNotAllowed(Vec<CertificateName>);
-
-impl fmt::Display for NameNotAllowed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<_> = self.0.iter().map(ToString::to_string).collect();
-        write!(f, "it has none of the allowed names: {}", names.join(", "))
-    }
-}
-
-impl std::error::Error for NameNotAllowed {}
 
 fn has_name(certificate: &CertificateDer<'_>, name: &CertificateName) -> bool {
     match name {

@@ -1,6 +1,5 @@
 //! `Events`: a subscription to the event log of a node.
 
-use std::fmt;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -10,30 +9,19 @@ use crate::shared::group_state::Shared;
 use crate::telemetry::event_log::EventRecord;
 
 /// The reason why [`Events::next`] returned no event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EventsError {
     /// The subscriber was too slow and missed events. The next call continues after them.
+    #[error("missed {count} events: the subscriber is too slow")]
     Missed {
         /// The number of missed events.
         count: u64,
     },
     /// The node stopped, and all events were read.
+    #[error("the node stopped")]
     Stopped,
 }
-
-impl fmt::Display for EventsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Missed { count } => {
-                write!(f, "missed {count} events: the subscriber is too slow")
-            }
-            Self::Stopped => f.write_str("the node stopped"),
-        }
-    }
-}
-
-impl std::error::Error for EventsError {}
 
 /// A subscription to the events of a node, starting with the oldest event that is kept.
 ///
