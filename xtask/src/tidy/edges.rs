@@ -10,7 +10,7 @@ use std::path::Path;
 use super::{Finding, Result, Rule, tree};
 
 const DOCUMENT: &str = "ARCHITECTURE.md";
-const HEADER: &str = "| crate | depends on | outside dependencies |";
+const HEADER: &str = "| crate | depends on | job |";
 /// The cell of a crate that depends on no other crate of the workspace.
 const NONE: &str = "–";
 /// The cell of a crate that may depend on every crate of the workspace.
