@@ -235,9 +235,10 @@ async fn commands_that_are_proposed_together_are_applied_once_and_in_order() {
     stop(nodes).await;
 }
 
+/// The call comes before the election, so the commands around the large one wait for a leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_of_several_commands_has_its_own_result() {
-    let nodes = group(&Loopback::network(), 1);
+    let nodes = group(&Loopback::network(), 3);
     let too_large = vec![b'x'; usize::try_from(config(1, 1).limits.command_bytes_max).unwrap() + 1];
     let commands = [b"key\0first".to_vec(), too_large, b"key\0last".to_vec()];
     let results = nodes[0].propose_all(commands).await;
@@ -247,6 +248,7 @@ async fn each_of_several_commands_has_its_own_result() {
     nodes[0].shutdown().await;
     let stopped = Err(WriteError::Stopped { accepted: false });
     assert_eq!(nodes[0].propose_all(["a\0b", "c\0d"]).await, [stopped.clone(), stopped]);
+    stop(nodes).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -66,10 +66,8 @@ impl Raft {
             let Some(mut answers) = self.attempt(left, deadline).await else {
                 break WriteError::Overloaded;
             };
-            // Only the commands at the end are proposed again, because any other would then be
-            // applied after a later one.
-            let ended = answers.iter().rposition(|answer| !may_pass(answer)).map_or(0, |at| at + 1);
-            let passing = answers.split_off(ended).pop().and_then(Result::err);
+            let again = answers.split_off(first_to_repeat(&answers));
+            let passing = again.into_iter().rfind(may_pass).and_then(Result::err);
             results.extend(answers.into_iter().zip(left).map(|(answer, command)| match answer {
                 Ok(answered) => {
                     self.node.timeouts.sampling.log_answered(self.node.id, answered.id);
@@ -130,6 +128,16 @@ impl Raft {
         pending.is_answered = true;
         Some(answers)
     }
+}
+
+/// Only the commands after the last one that may be applied are proposed again, because any other
+/// would then be applied after a later one.
+fn first_to_repeat(answers: &[RequestResult]) -> usize {
+    let is_refused = |answer: &&RequestResult| {
+        may_pass(answer) || matches!(answer, Err(Refusal::TooLarge { .. } | Refusal::StorageFull))
+    };
+    let refused = answers.len() - answers.iter().rev().take_while(is_refused).count();
+    (refused..answers.len()).find(|at| may_pass(&answers[*at])).unwrap_or(answers.len())
 }
 
 /// Whether a command was not applied for a reason that may pass.
