@@ -7,7 +7,9 @@
 //!
 //! Members, their networks and the load are in a program of `raft-tests`, which is built and
 //! started here and prints what it saw: `testing/e2e/src/bin/trouble.rs`.
-//! `docs/evidence/BENCHMARKS.md` explains the rows.
+//!
+//! A *deaf* member receives nothing, a *mute* one sends nothing, a *loose* cable is in and out for
+//! 300 ms each, a *black hole* drops large packets, and a *still* process is stopped.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

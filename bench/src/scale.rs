@@ -3,8 +3,6 @@
 //! * One thing grows at a time: members, payload, clients, keys, or the length of the log. The
 //!   others keep their values of [`BASE`].
 //! * Rows are named `<how many> <of what>, <figure>`, so that a page draws them as curves.
-//!
-//! `docs/evidence/BENCHMARKS.md` explains the rows.
 
 mod group;
 mod keys;

@@ -6,8 +6,6 @@
 //!   before it do the same work, and their difference is the cost of the snapshot.
 //! * Old revisions are compacted all the time, as operators do, so any memory that is held longer
 //!   is held for the snapshot.
-//!
-//! `docs/evidence/BENCHMARKS.md` explains the rows.
 
 mod machine;
 

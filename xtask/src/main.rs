@@ -46,7 +46,7 @@ usage: cargo xtask COMMAND
                      the same without the two steps that .ci/run runs side by side
   release-check [PART...]
                      the checklist of a release, or these parts of it: ci, advisories, mutants,
-                     disks, torture, upgrade, api, package, runbooks, crates
+                     disks, torture, costly, upgrade, api, package, runbooks, crates
   seeds              simulate: fixed seeds, fresh ones, known bugs, a canary
   mutants [ID...]    put known bugs back into a copy of the sources, and find all or these
   mutants --fast     the same with those that are found soon

@@ -1,4 +1,4 @@
-//! Fuzz targets for every decoder of untrusted bytes.
+//! Fuzz targets for decoders of untrusted bytes.
 //!
 //! A disk may be damaged, a peer may be faulty, and a file may come from anywhere. A [`Target`]
 //! feeds such bytes to a decoder and checks what must hold for any input: no panic, no memory
