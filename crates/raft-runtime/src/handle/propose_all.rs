@@ -66,8 +66,18 @@ impl Raft {
             let Some(mut answers) = self.attempt(left, deadline).await else {
                 break WriteError::Overloaded;
             };
-            let again = answers.split_off(first_to_repeat(&answers));
-            let passing = again.into_iter().rfind(may_pass).and_then(Result::err);
+            let first = first_to_repeat(&answers);
+            let passing = answers[first..].iter().rfind(|it| may_pass(it)).cloned();
+            let end = match passing {
+                Some(Err(refusal)) if !self.wait_for_leader(deadline).await => {
+                    Some(self.explained(self.not_applied(&refusal)))
+                }
+                Some(_) => {
+                    answers.truncate(first);
+                    None
+                }
+                None => (Instant::now() >= deadline).then_some(WriteError::Overloaded),
+            };
             results.extend(answers.into_iter().zip(left).map(|(answer, command)| match answer {
                 Ok(answered) => {
                     self.node.timeouts.sampling.log_answered(self.node.id, answered.id);
@@ -78,12 +88,8 @@ impl Raft {
                     Err(self.explained(error.unwrap_or_else(|| self.not_applied(&refusal))))
                 }
             }));
-            match passing {
-                Some(refusal) if !self.wait_for_leader(deadline).await => {
-                    break self.explained(self.not_applied(&refusal));
-                }
-                None if Instant::now() >= deadline => break WriteError::Overloaded,
-                Some(_) | None => {}
+            if let Some(error) = end {
+                break error;
             }
         };
         results.resize(commands.len(), Err(error));
