@@ -293,7 +293,10 @@ enum IssuerFault {
          it"
     )]
     Signs,
-    #[error("its CA does not sign certificates for this use (extendedKeyUsage)")]
+    #[error(
+        "its CA does not sign certificates for this use (extendedKeyUsage), or has a critical \
+         extension that is not supported"
+    )]
     Purpose,
 }
 

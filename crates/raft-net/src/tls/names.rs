@@ -16,6 +16,8 @@ pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
         Tag::T61String => Some(name.as_slice().iter().copied().map(char::from).collect()),
         Tag::BmpString => {
             let (units, []) = name.as_slice().as_chunks() else { return None };
+            // Go drops a terminator.
+            let units = units.strip_suffix(&[[0, 0]]).unwrap_or(units);
             let units = units.iter().copied().map(u16::from_be_bytes);
             char::decode_utf16(units).map(Result::ok).collect()
         }
@@ -74,6 +76,7 @@ mod tests {
         assert_eq!(name_of(0x13, b"anna").as_deref(), Some("anna"));
         assert_eq!(name_of(0x14, b"j\xf6rg").as_deref(), Some("jörg"));
         assert_eq!(name_of(0x1e, b"\0b\0o").as_deref(), Some("bo"));
+        assert_eq!(name_of(0x1e, b"\0b\0\0").as_deref(), Some("b"));
         assert_eq!(name_of(0x0c, b"j\xf6rg"), None);
     }
 
