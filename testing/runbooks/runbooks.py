@@ -258,6 +258,7 @@ def restore(site: Site) -> None:
     site.run("n1", """until raftctl put filler x -w json | grep '"revision":100,'; do :; done""")
     site.run("n1", "raftctl del test/ --prefix")
     eventually(lambda: site.run("n1", "raftctl backup list /mnt/backups/*/* | grep 'to 101,'"))
+    site.follow("SELF_OPERATION.md#know-that-backups-restore")
     site.follow("SELF_OPERATION.md#restore-to-a-point")
     site.verify_service(THREE)
 
