@@ -179,11 +179,11 @@ fn relative(root: &Path, path: &Path) -> String {
     parts.join("/")
 }
 
-/// The crates that `cargo tree` lists with all features, each with whether it is a root.
+/// The crates that `cargo tree` lists for all features and systems, each with whether it is a root.
 fn tree(root: &Path, arguments: &[&str]) -> Result<Vec<(bool, String)>> {
     let mut tree = crate::cargo();
-    tree.args(["tree", "--locked", "--all-features", "--prefix=depth"]).args(arguments);
-    let output = tree.current_dir(root).output()?;
+    tree.args(["tree", "--locked", "--all-features", "--target=all", "--prefix=depth"]);
+    let output = tree.args(arguments).current_dir(root).output()?;
     if !output.status.success() {
         return Err(format!("{tree:?}: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
