@@ -115,6 +115,7 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("C13a", "EO", "A command that a session sends again takes effect again."),
     mutant("C13b", "EO", "A snapshot has no sessions."),
     mutant("C13c", "EO", "A session that was evicted is reopened by its next command."),
+    mutant("C13d", "EO", "A client repeats a command in a new session after an unknown outcome."),
     mutant("C14", "EO SMS", "After a snapshot a node bounds its sessions by limits of its own."),
     mutant("C19", "LIN", "The request of any member confirms its read, also among five.")
         .unseen("the follower has to read while it is cut off with a deposed leader of five"),

@@ -115,11 +115,7 @@ impl SessionTable {
         if let Some(Executed { id, answer }) = session.executed.get(&tag.serial) {
             mark!("session-repeats");
             let answer = answer.clone().ok_or(SessionError::AnswerGone);
-            let id = match id.index.get().saturating_sub(self.inherited) {
-                0 => EntryId::new(Term::new(1), Index::new(1)),
-                index => EntryId::new(id.term, Index::new(index)),
-            };
-            return Ok(Execution { id, answer });
+            return Ok(Execution { id: self.in_log(*id), answer });
         }
         let answer = apply()?;
         self.keep(tag, Executed { id: EntryId::new(id.term, at), answer: answer.clone() });
@@ -145,6 +141,19 @@ impl SessionTable {
     /// The answer that a repeated command would get, if it is kept.
     pub fn answer(&self, tag: SessionTag) -> Option<&Bytes> {
         self.sessions.get(&tag.client)?.executed.get(&tag.serial)?.answer.as_ref()
+    }
+
+    /// The entry by which a remembered command took effect, as in [`Execution::id`].
+    #[doc(hidden)]
+    pub fn entry_of(&self, tag: SessionTag) -> Option<EntryId> {
+        Some(self.in_log(self.sessions.get(&tag.client)?.executed.get(&tag.serial)?.id))
+    }
+
+    fn in_log(&self, id: EntryId) -> EntryId {
+        match id.index.get().saturating_sub(self.inherited) {
+            0 => EntryId::new(Term::new(1), Index::new(1)),
+            index => EntryId::new(id.term, Index::new(index)),
+        }
     }
 
     /// The answers to entries of this group, each with its index, that a `table` keeps: this one,

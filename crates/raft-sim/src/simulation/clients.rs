@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_core::{
-    Index, NodeId, Payload, ProposeError, Proposed, ReadError, ReadMode, SessionTag, Ticket,
+    Call, ClientSession, Index, NodeId, Outcome, Payload, ProposeError, Proposed, ReadError,
+    ReadMode, Ticket,
 };
 use raft_storage::Answer;
 
@@ -35,8 +36,9 @@ pub(crate) struct Client {
     machine: usize,
     /// When the client acts next.
     due: Option<u64>,
-    /// The id of the client's session, and the last serial used in it.
-    pub(super) session: Option<(Index, u64)>,
+    /// The decisions of a remote client of the library, and the attempts of the last operation.
+    pub(super) session: ClientSession<Index>,
+    pub(super) call: Call<Index>,
     /// The last command that the client proposed.
     last: Option<LastCommand>,
     pub(super) current: Option<Current>,
@@ -54,10 +56,6 @@ pub(super) struct Current {
     pub(super) ticket: Option<Ticket>,
     /// The machine that accepted the attempt, and its `life` at that time.
     at: (usize, u64),
-    /// The session tag of the write, if it was sent in a session.
-    pub(super) tag: Option<SessionTag>,
-    /// Whether an abandoned attempt may have taken effect, or still may.
-    pub(super) may_have_applied: bool,
 }
 
 /// A read that may be answered from an older state.
@@ -93,7 +91,7 @@ impl Simulation {
         let mut twins = self.group.clients.clone();
         twins.truncate(self.group.probe.as_ref().map_or(usize::MAX, |probe| probe.client));
         for twin in &mut twins {
-            twin.current.take_if(|current| current.tag.is_none());
+            twin.current.take_if(|_| !twin.call.has_tag());
         }
         twins
     }
@@ -106,8 +104,8 @@ impl Simulation {
             if let Some(current) = &mut twin.current {
                 let input = current.input.clone();
                 let operation = self.group.history.invoke(self.step, id, node, Kind::Write, input);
-                (current.number, current.ticket, current.may_have_applied) =
-                    (operation, None, true);
+                (current.number, current.ticket) = (operation, None);
+                twin.call.sent();
                 self.push(
                     self.now + self.parameters.patience_ns,
                     Event::GiveUp { client, operation },
@@ -149,12 +147,12 @@ impl Simulation {
             return;
         }
         self.group.clients[client].due = None;
+        let has_tag = self.group.clients[client].call.has_tag();
         let acts = match &mut self.group.clients[client].current {
             // Outside of a session two attempts at once could both take effect.
-            Some(current) if current.ticket.is_some() && current.tag.is_none() => false,
+            Some(current) if current.ticket.is_some() && !has_tag => false,
             Some(current) => {
                 if let Some(ticket) = current.ticket.take() {
-                    current.may_have_applied = true;
                     let at = current.at;
                     self.forget(at, ticket);
                 }
@@ -230,10 +228,9 @@ impl Simulation {
         let number = self.group.history.invoke(self.step, client_id, node, kind, input.clone());
         let consistency = self.draw_consistency(client);
         let at = (usize::MAX, 0);
-        let (ticket, tag, may_have_applied) = (None, None, false);
-        let current =
-            Current { number, kind, input, consistency, ticket, at, tag, may_have_applied };
-        self.group.clients[client].current = Some(current);
+        let asker = &mut self.group.clients[client];
+        asker.session.end(&std::mem::take(&mut asker.call));
+        asker.current = Some(Current { number, kind, input, consistency, ticket: None, at });
         let at = self.now + self.parameters.patience_ns;
         self.push(at, Event::GiveUp { client, operation: number });
         true
@@ -293,7 +290,7 @@ impl Simulation {
             self.record(|| What::Client { node, text: format!("asks: t{ticket} {what}") });
         }
         if accepted {
-            self.maybe_retry_early(client);
+            self.note_attempt(client);
         } else {
             self.try_again(client);
         }
@@ -425,6 +422,7 @@ impl Simulation {
     pub(super) fn refused(&mut self, machine: usize, ticket: Ticket) -> Check {
         self.close_ticket(machine, ticket)?;
         if let Some(client) = self.waits_for(ticket) {
+            self.group.clients[client].call.refused();
             self.try_again(client);
         }
         Ok(())
@@ -482,7 +480,7 @@ impl Simulation {
             return;
         };
         match current.ticket {
-            None if current.may_have_applied => {}
+            None if self.group.clients[client].call.outcome() == Outcome::Unknown => {}
             // Every attempt so far was refused.
             None => self.group.history.end(operation, End::NotApplied { returned: self.step }),
             Some(ticket) => self.forget(current.at, ticket),

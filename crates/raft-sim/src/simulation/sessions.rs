@@ -1,11 +1,10 @@
 //! Clients with sessions, which repeat a write with an unknown outcome until it is answered.
 //!
 //! * A client opens its session before its first write, within the timeout of that write.
-//! * If a session was evicted, the client opens another. It repeats the write there, unless an
-//!   earlier attempt may have been applied.
+//! * `ClientSession` decides for them, as for the remote clients of the library.
 
 use bytes::Bytes;
-use raft_core::{Payload, SessionError, SessionTag};
+use raft_core::{CallTag, Payload, SessionError, SessionTag};
 use raft_storage::Answer;
 
 use super::Simulation;
@@ -29,21 +28,22 @@ impl Simulation {
         let Some(limits) = limits.filter(|_| current.kind == Kind::Write) else {
             return Payload::command(command);
         };
-        if current.tag.is_none() {
-            let Some((client, serial)) = &mut client.session else {
-                return Payload::open_session(&limits);
-            };
-            let answered = *serial;
-            *serial += 1;
-            current.tag = Some(SessionTag { client: *client, serial: *serial, answered });
-        }
-        current.tag.map_or_else(Payload::no_op, |tag| Payload::in_session(tag, command))
+        let Some(CallTag { session, serial, answered }) = client.session.tag(&mut client.call)
+        else {
+            return Payload::open_session(&limits);
+        };
+        Payload::in_session(SessionTag { client: session, serial, answered }, command)
     }
 
-    /// Sometimes lets a client with a session repeat a write before the current attempt has ended.
-    pub(super) fn maybe_retry_early(&mut self, client: usize) {
-        let is_safe = self.group.clients[client].current.as_ref().is_some_and(|c| c.tag.is_some());
-        if is_safe && self.choices.chance(Site::Session, 200_000) {
+    /// Notes an attempt that a node has accepted. Sometimes a client with a session repeats the
+    /// write before that attempt has ended.
+    pub(super) fn note_attempt(&mut self, client: usize) {
+        let call = &mut self.group.clients[client].call;
+        if !call.has_tag() {
+            return;
+        }
+        call.sent();
+        if self.choices.chance(Site::Session, 200_000) {
             let at = self.now + self.choices.spread(Site::Session, MILLIS, 2_000 * MILLIS);
             self.wake(client, at);
         }
@@ -53,12 +53,8 @@ impl Simulation {
     pub(super) fn on_unknown_outcome(&mut self, client: usize) {
         let has_sessions = self.has_sessions(client);
         match &mut self.group.clients[client].current {
-            Some(current) if has_sessions => {
-                // Opening a session twice is harmless: the first one stays unused until it is
-                // evicted.
-                current.may_have_applied |= current.tag.is_some();
-                self.try_again(client);
-            }
+            // Opening a session twice is harmless: the first one stays unused until it is evicted.
+            Some(_) if has_sessions => self.try_again(client),
             current => {
                 *current = None;
                 self.think(client);
@@ -73,17 +69,12 @@ impl Simulation {
         let asker = &mut self.group.clients[client];
         let current = asker.current.as_mut()?;
         match &answer.bytes {
-            Ok(_) if has_sessions && current.kind == Kind::Write && current.tag.is_none() => {
-                asker.session = Some((answer.id.index, 0));
+            Ok(_) if has_sessions && current.kind == Kind::Write && !asker.call.has_tag() => {
+                asker.session.opened(answer.id.index);
             }
             Ok(bytes) => return Some(bytes.clone()),
-            Err(SessionError::Expired) if !current.may_have_applied => {
-                (asker.session, current.tag) = (None, None);
-            }
-            Err(error) => {
-                if *error == SessionError::Expired {
-                    asker.session = None;
-                }
+            Err(SessionError::Expired) if asker.session.expired(&mut asker.call) => {}
+            Err(_) => {
                 asker.current = None;
                 self.think(client);
                 return None;
