@@ -12,13 +12,14 @@
 //!
 //! The applier is the same code in production and in simulation; a host only gives it a thread.
 
+mod effects;
 mod position;
 mod records;
 mod split;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raft_core::codec::{decode_membership, put_varint};
@@ -28,6 +29,7 @@ use raft_core::{
     SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotSource, Splittable, StateMachine, Ticket,
 };
 
+pub use self::effects::{Effect, Effects, LogPosition, Placing};
 pub use self::position::newest_membership;
 use self::records::{Lineage, Records};
 use self::split::{Context, NOT_SPLITTABLE, Splits};
@@ -44,8 +46,9 @@ pub struct Applier {
     held: EntryId,
     /// Whether the log lacked that entry then.
     is_unconfirmed: bool,
-    /// Set for a durable state machine that runs on a log, as is `lineage`, that of `reached`.
+    /// Set for a durable state machine that runs on a log.
     records: Option<Box<Records>>,
+    /// That of `reached`.
     lineage: Lineage,
     /// Where a database of this group is copied before it is replaced.
     copies: Option<(GroupId, Arc<Copies>)>,
@@ -71,6 +74,14 @@ pub struct Pulse {
     pub entry: AtomicU64,
     /// Set when the host no longer waits, so that the batch is neither continued nor committed.
     pub is_abandoned: AtomicBool,
+    effects: Mutex<Effects>,
+}
+
+impl Pulse {
+    /// What the applied entries have done.
+    pub fn effects(&self) -> MutexGuard<'_, Effects> {
+        self.effects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// What a read returns once its index is applied.
@@ -206,7 +217,20 @@ impl Applier {
         }
         (self.sessions, self.reached) = (sessions, covered);
         (self.splits, self.members_at) = (splits, meta.membership.id());
+        *self.pulse.effects() = Effects::after(self.position(covered));
+        self.publish_effects(covered);
         self.announce_split()
+    }
+
+    const fn position(&self, id: EntryId) -> LogPosition {
+        LogPosition { id, history: self.lineage.history, nonce: self.lineage.nonce }
+    }
+
+    /// Lets readers of the log go up to this entry, unless the state machine is further.
+    fn publish_effects(&self, last: EntryId) {
+        if self.held.index <= last.index {
+            self.pulse.effects().reach(last.index);
+        }
     }
 
     /// Tells the state machine that it holds the entries up to `last`, or those that it came with.
@@ -225,6 +249,12 @@ impl Applier {
     /// The answer that a repeated command would get here, if it is kept.
     pub fn kept_answer(&self, tag: SessionTag) -> Option<Bytes> {
         self.sessions.answer(tag).cloned()
+    }
+
+    /// The entry by which a command of a session took effect, if that is remembered.
+    #[doc(hidden)]
+    pub fn entry_of(&self, tag: SessionTag) -> Option<EntryId> {
+        self.sessions.entry_of(tag)
     }
 
     fn announce_split(&mut self) -> Result<(), FatalError> {
@@ -408,6 +438,7 @@ impl Applier {
             answers.extend(ticket.map(|(_, ticket)| Answer { ticket: *ticket, id, bytes }));
         }
         self.end_batch(self.reached)?;
+        self.publish_effects(self.reached);
         self.answer_reads(&mut answers);
         Ok((apply.into_applied(), answers))
     }
@@ -454,9 +485,10 @@ impl Applier {
         }
         if payload.kind() == PayloadKind::Membership {
             self.members_at = *id;
-            if self.records.is_some() {
-                self.lineage = Lineage::of(&decode_membership(payload.bytes().clone())?);
-            }
+            self.lineage = Lineage::of(&decode_membership(payload.bytes().clone())?);
+        }
+        if payload.kind() == PayloadKind::Membership || id.term != self.reached.term {
+            self.pulse.effects().begin(self.position(*id));
         }
         if payload.kind() != PayloadKind::Command {
             return Ok(Execution { id: *id, answer: Ok(Bytes::new()) });
@@ -475,15 +507,30 @@ impl Applier {
                 Ok(Execution { id: *id, answer: Ok(answer) })
             }
             None => Ok(Execution { id: *id, answer: Err(SessionError::AnswerGone) }),
-            Some(tag) => self.sessions.execute(*id, tag, payload.bytes(), || {
-                // The answers of a session are in snapshots, so all nodes need the same.
-                let new = is_fresh.then(|| self.machine.apply(*id, payload.bytes())).transpose()?;
-                Ok(match &mut self.records {
-                    Some(records) => records.answer(id.index, new),
-                    None => new,
-                })
-            }),
+            Some(tag) => self.execute_in_session(entry, tag),
         }
+    }
+
+    fn execute_in_session(
+        &mut self,
+        Entry { id, payload }: &Entry,
+        tag: SessionTag,
+    ) -> Result<Execution, FatalError> {
+        let is_fresh = id.index > self.held.index;
+        let mut is_skipped = tag.client != Index::ZERO && tag.serial != 0;
+        let execution = self.sessions.execute(*id, tag, payload.bytes(), || {
+            is_skipped = false;
+            // The answers of a session are in snapshots, so all nodes need the same.
+            let new = is_fresh.then(|| self.machine.apply(*id, payload.bytes())).transpose()?;
+            Ok(match &mut self.records {
+                Some(records) => records.answer(id.index, new),
+                None => new,
+            })
+        });
+        if is_skipped {
+            self.pulse.effects().skip(id.index);
+        }
+        execution
     }
 
     fn split(&mut self, Entry { id, payload }: &Entry) -> Result<Bytes, FatalError> {
@@ -498,6 +545,12 @@ impl Applier {
             // A state machine on disk reads the part from what it has written.
             self.end_batch(*id)?;
             self.announce_split()?;
+        } else if let Ok(SplitStep::End(begun)) = SplitStep::decode(payload.bytes().clone()) {
+            if id.index <= self.held.index {
+                self.pulse.effects().confirm(begun);
+            }
+        } else {
+            self.pulse.effects().skip(id.index);
         }
         Ok(answer)
     }

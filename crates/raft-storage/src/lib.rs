@@ -86,7 +86,7 @@ mod storage;
 
 pub use self::applier::{Answer, Applier, NewGroup, Query, Split, SplitRefusal, SplitStep};
 #[doc(hidden)]
-pub use self::applier::{Pulse, newest_membership};
+pub use self::applier::{Effect, Effects, LogPosition, Placing, Pulse, newest_membership};
 pub use self::bootstrap::{BootstrapError, FIRST, begin_history, bootstrap, bootstrap_group};
 #[doc(hidden)]
 pub use self::discarded::Copies;

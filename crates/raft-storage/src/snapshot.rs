@@ -542,6 +542,17 @@ impl SnapshotManager {
         }
     }
 
+    /// Replaces the stored [`Effects`](crate::Effects) of a group. A crash may tear them.
+    #[doc(hidden)]
+    pub fn store_effects(&self, group: GroupId, bytes: &[u8]) -> Result<(), SnapshotError> {
+        write_file(self.disk.as_ref(), &self.path(&group.to_string(), "effects"), bytes)
+    }
+
+    #[doc(hidden)]
+    pub fn stored_effects(&self, group: GroupId) -> Option<Bytes> {
+        read_file(self.disk.as_ref(), &self.path(&group.to_string(), "effects")).ok()
+    }
+
     /// Removes a file now, and frees its space later, so that the syncs of the log do not wait.
     fn remove(&self, path: &Path) -> Result<(), SnapshotError> {
         self.disk.remove_in_background(path).map_err(|error| failed("remove", path, &error))

@@ -38,6 +38,12 @@ pub enum Fact {
         node: NodeId,
         is_current: bool,
     },
+    /// A node serves clients at this address. The highest generation counts.
+    Listener {
+        node: NodeId,
+        generation: u64,
+        address: Bytes,
+    },
     Group(GroupId, GroupFact),
 }
 
@@ -124,6 +130,7 @@ impl SplitFact {
 pub struct Catalog {
     nodes: BTreeMap<NodeId, (u64, Option<Bytes>)>,
     programs: BTreeMap<NodeId, bool>,
+    listeners: BTreeMap<NodeId, (u64, Bytes)>,
     groups: BTreeMap<GroupId, Vec<GroupFact>>,
     /// The old group of each one that was split off.
     sources: BTreeMap<GroupId, GroupId>,
@@ -154,6 +161,7 @@ impl Fact {
             self,
             Self::Node { .. }
                 | Self::Program { .. }
+                | Self::Listener { .. }
                 | Self::Group(
                     _,
                     GroupFact::Created(_) | GroupFact::Version(_) | GroupFact::Backup { .. }
@@ -175,13 +183,31 @@ impl Catalog {
             generation: *generation,
             address: address.clone(),
         });
-        let (nodes, groups) = (nodes.chain(self.programs()), self.groups.iter());
+        let (nodes, groups) =
+            (nodes.chain(self.programs()).chain(self.listeners()), self.groups.iter());
         nodes.chain(groups.flat_map(|(id, all)| all.iter().map(|it| Fact::Group(*id, it.clone()))))
     }
 
     /// The facts about the programs of nodes.
     pub fn programs(&self) -> impl Iterator<Item = Fact> {
         self.programs.iter().map(|(node, it)| Fact::Program { node: *node, is_current: *it })
+    }
+
+    /// The facts about the addresses for clients.
+    pub fn listeners(&self) -> impl Iterator<Item = Fact> {
+        self.listeners.iter().map(|(node, (generation, address))| Fact::Listener {
+            node: *node,
+            generation: *generation,
+            address: address.clone(),
+        })
+    }
+
+    /// The fact that a node serves clients at this address now; `None` if that is known.
+    pub fn news_of_listener(&self, node: NodeId, address: Bytes) -> Option<Fact> {
+        let known = self.listeners.get(&node);
+        let generation = known.map_or(1, |it| it.0.saturating_add(1));
+        let is_news = known.is_none_or(|it| it.1 != address);
+        is_news.then_some(Fact::Listener { node, generation, address })
     }
 
     /// Whether a node was seen with a later version than 0.2.
@@ -214,6 +240,9 @@ impl Catalog {
                 self.nodes.get(node).is_some_and(|it| (it.0, &it.1) >= (*generation, address))
             }
             Fact::Program { node, is_current } => self.programs.get(node) >= Some(is_current),
+            Fact::Listener { node, generation, address } => {
+                self.listeners.get(node).is_some_and(|it| (it.0, &it.1) >= (*generation, address))
+            }
             Fact::Group(id, GroupFact::Version(version)) => self.version(*id) >= *version,
             Fact::Group(id, fact) => self.of(*id).contains(fact),
         }
@@ -233,6 +262,10 @@ impl Catalog {
             Fact::Program { node, is_current } => {
                 let before = self.programs.insert(node, is_current);
                 before.map(|is_current| Fact::Program { node, is_current })
+            }
+            Fact::Listener { node, generation, address } => {
+                let before = self.listeners.insert(node, (generation, address));
+                before.map(|(generation, address)| Fact::Listener { node, generation, address })
             }
             Fact::Group(id, fact) => {
                 if let GroupFact::Split(split) = &fact {

@@ -11,6 +11,7 @@ use super::{Fact, GroupFact, Replacement, SplitFact};
 use crate::fields::{put_bytes, put_history, put_id, take_history, take_id};
 
 const PROGRAM: u8 = 11;
+const LISTENER: u8 = 12;
 
 impl Fact {
     pub fn encode_all(facts: impl IntoIterator<Item = impl Borrow<Self>>) -> Bytes {
@@ -44,6 +45,12 @@ impl Fact {
                 put_varint(out, node.get());
                 out.put_slice(&[PROGRAM, (*is_current).into()]);
             }
+            Self::Listener { node, generation, address } => {
+                put_varint(out, node.get());
+                out.put_u8(LISTENER);
+                put_varint(out, *generation);
+                out.put_slice(address);
+            }
             Self::Group(group, fact) => {
                 put_varint(out, group.get());
                 fact.put(out);
@@ -53,7 +60,7 @@ impl Fact {
 
     fn take(mut reader: Reader) -> Result<Option<Self>, CodecError> {
         let (subject, kind) = (reader.varint("subject")?, reader.byte("kind")?);
-        if kind > 1 && kind != PROGRAM {
+        if kind > 1 && kind != PROGRAM && kind != LISTENER {
             return Ok(
                 GroupFact::take(kind, reader)?.map(|it| Self::Group(GroupId::new(subject), it))
             );
@@ -63,6 +70,9 @@ impl Fact {
             return Ok(Some(Self::Program { node, is_current: reader.byte("program")? != 0 }));
         }
         let generation = reader.varint("generation")?;
+        if kind == LISTENER {
+            return Ok(Some(Self::Listener { node, generation, address: reader.into_rest() }));
+        }
         Ok(Some(Self::Node { node, generation, address: (kind == 1).then(|| reader.into_rest()) }))
     }
 }
