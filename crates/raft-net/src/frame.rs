@@ -50,6 +50,10 @@ pub(crate) enum Kind {
     Request = 10,
     /// Answers [`Kind::Request`].
     Response = 11,
+    /// A request of a client that is no member.
+    Call = 12,
+    /// Answers [`Kind::Call`].
+    Reply = 13,
 }
 
 impl Kind {
@@ -70,6 +74,8 @@ impl Kind {
             9 => Some(Self::NoChunk),
             10 => Some(Self::Request),
             11 => Some(Self::Response),
+            12 => Some(Self::Call),
+            13 => Some(Self::Reply),
             _ => None,
         }
     }

@@ -54,6 +54,8 @@ pub use self::stats::{
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
 pub use self::tcp::fuzz;
+#[doc(hidden)]
+pub use self::tcp::link;
 pub use self::tcp::{
     ProbeError, Protection, RpcClient, RpcError, RpcServer, RpcTransport, TcpConfig, TcpTransport,
     connect, probe, request_as_guest, resolve, wanted_node, wanted_node_at_any,

@@ -24,6 +24,7 @@ pub mod fuzz;
 mod guest;
 mod handshake;
 mod invitation;
+pub mod link;
 mod listeners;
 mod names;
 mod peer;
@@ -295,6 +296,13 @@ impl Transport for TcpTransport {
         self.run(early.take(), Arc::clone(&local));
         local.spawn(acceptor::accept(Arc::clone(&local), listeners));
         Ok(())
+    }
+
+    fn protection(&self) -> Option<Protection> {
+        let is_local = self.local_addr().is_some_and(|it| it.ip().is_loopback());
+        let is_local = is_local && self.listen.is_empty();
+        let own = self.config.protection.clone();
+        Some(if is_local && own == Protection::Plaintext { Protection::ThisMachine } else { own })
     }
 
     fn set_roster(&self, peer_list: PeerList) {

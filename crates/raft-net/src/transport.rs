@@ -13,7 +13,7 @@ use raft_core::{
 };
 use tokio::runtime::Handle;
 
-use crate::{Inbox, NetStats, RequestError, RequestHandler, ResponseFuture};
+use crate::{Inbox, NetStats, Protection, RequestError, RequestHandler, ResponseFuture};
 
 /// Delivers messages between nodes, each at most once, and fetches snapshots in chunks.
 ///
@@ -112,6 +112,12 @@ pub trait Transport: Send + Sync + 'static {
         BTreeMap::new()
     }
 
+    /// How the port of peers is protected. A node serves no clients that could act as peers there.
+    /// With the default, the application has to keep them out.
+    fn protection(&self) -> Option<Protection> {
+        None
+    }
+
     /// Counters of messages, errors and refusals, and the levels of the queues.
     fn stats(&self) -> NetStats;
 
@@ -195,7 +201,7 @@ pub enum NetError {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// The address can be reached from other machines, but no [`Protection`](crate::Protection) is
+    /// The address can be reached from other machines, but no [`Protection`] is
     /// configured.
     Unprotected {
         /// The address.

@@ -320,7 +320,9 @@ impl InboundConnection {
                 | Kind::Chunk
                 | Kind::NoChunk
                 | Kind::Request
-                | Kind::Response => {
+                | Kind::Response
+                | Kind::Call
+                | Kind::Reply => {
                     break Err(InboundClosed::Frame(FrameError::misplaced(frame.kind)));
                 }
             }

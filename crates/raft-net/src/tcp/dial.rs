@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_core::Identity;
-use socket2::SockRef;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -185,9 +184,19 @@ pub(super) async fn connect_by(
     }
 }
 
-/// TCP segment size for paths that drop large packets: every link passes 1,280 bytes including
-/// headers (RFC 8200 §5).
-const SMALL_PACKET_BYTES: u32 = 1200;
+/// Gets through paths that drop large packets: every link passes 1,280 bytes including headers (RFC
+/// 8200 §5). Set before connecting, the size also limits the segments of the other end.
+#[cfg(target_os = "linux")]
+fn limit_segments(socket: &TcpSocket) -> io::Result<()> {
+    socket2::SockRef::from(socket).set_tcp_mss(1200)
+}
+
+/// Windows lacks the option, and macOS may refuse it.
+#[cfg(not(target_os = "linux"))]
+#[expect(clippy::unnecessary_wraps, reason = "it can fail on Linux")]
+const fn limit_segments(_: &TcpSocket) -> io::Result<()> {
+    Ok(())
+}
 
 /// Opens a connection to an address, with TLS if configured.
 pub(super) async fn open(
@@ -239,8 +248,7 @@ async fn connect_any(addresses: Vec<SocketAddr>, packets: PacketSize) -> io::Res
 async fn connect_tcp(address: SocketAddr, packets: PacketSize) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if packets == PacketSize::Small {
-        // Set before connecting, it also limits the segments of the other end.
-        SockRef::from(&socket).set_tcp_mss(SMALL_PACKET_BYTES)?;
+        limit_segments(&socket)?;
     }
     // Messages are batched here, so Nagle's algorithm would only add latency.
     socket.set_nodelay(true)?;

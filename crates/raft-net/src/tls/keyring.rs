@@ -24,6 +24,7 @@ use tracing::{info, warn};
 use webpki::{CertRevocationList, OwnedCertRevocationList};
 
 use super::authorities::{Authorities, Read, end_of};
+use super::certificate::parse;
 use super::names::common_name;
 use super::pem::{KEY, items};
 use super::provider::provider;
@@ -390,20 +391,26 @@ impl Tls {
         Ok(ends)
     }
 
-    /// Whether both trust a CA with the same key, so that a certificate for one port opens the
-    /// other too.
+    /// Whether both trust a CA with the same key, or `other` trusts one that a CA of this end has
+    /// issued. A certificate for the other port then opens this one too.
     ///
     /// # Errors
     ///
     /// [`KeyringError`], if a file cannot be read.
     pub fn shares_ca_with(&self, other: &Self) -> Result<bool, KeyringError> {
-        let keys = |tls: &Self| -> Result<BTreeSet<Vec<u8>>, KeyringError> {
-            let Trust::SignedBy(path) = &tls.trust else { return Ok(BTreeSet::new()) };
+        let trusted = |tls: &Self| {
+            let Trust::SignedBy(path) = &tls.trust else { return Ok(Vec::new()) };
             let file = Files::read(&Self::believing(tls.trust.clone()))?.authorities;
-            let certificates = items::<CertificateDer<'_>>(path, &file, "certificate")?;
-            let anchors = certificates.iter().flat_map(webpki::anchor_from_trusted_cert);
-            Ok(anchors.map(|anchor| anchor.subject_public_key_info.to_vec()).collect())
+            items::<CertificateDer<'_>>(path, &file, "certificate")
         };
-        Ok(!keys(self)?.is_disjoint(&keys(other)?))
+        let (own, others) = (trusted(self)?, trusted(other)?);
+        let others: Vec<_> = others.iter().filter_map(|it| parse(it)).collect();
+        Ok(own.iter().filter_map(|it| parse(it)).any(|own| {
+            others.iter().any(|other| {
+                let is_issued =
+                    other.issuer() != other.subject() && other.issuer() == own.subject();
+                is_issued || other.public_key().raw == own.public_key().raw
+            })
+        }))
     }
 }

@@ -12,7 +12,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
 
 use super::TlsError;
-use super::names::common_name;
+use super::names::{common_name, texts};
 
 /// A stream, or a half of one, with or without TLS.
 #[derive(Debug)]
@@ -42,9 +42,19 @@ impl Socket {
     /// The common name in the verified certificate of the client. `None` if no client certificate
     /// was required, and on the client side.
     pub fn client_name(&self) -> Option<String> {
+        common_name(self.client_certificate()?)
+    }
+
+    /// Like [`client_name`](Self::client_name), or else the first host or URI of the certificate.
+    pub(crate) fn any_client_name(&self) -> Option<String> {
+        let other = || Some(texts(self.client_certificate()?).next()?.to_owned());
+        self.client_name().filter(|name| !name.is_empty()).or_else(other)
+    }
+
+    fn client_certificate(&self) -> Option<&[u8]> {
         let MaybeTls::Tls(stream) = &self.0 else { return None };
         let TlsStream::Server(stream) = &**stream else { return None };
-        common_name(stream.get_ref().1.peer_certificates()?.first()?)
+        Some(stream.get_ref().1.peer_certificates()?.first()?)
     }
 
     /// The ALPN protocol that both sides agreed on, such as `h2`. `None` in plaintext.

@@ -1,0 +1,254 @@
+//! The connection between a node and a client that is no member.
+//!
+//! It has the frames and the TLS of peers, but a port and kinds of frames of its own, so neither
+//! port understands the other's callers. The runtime gives the bodies their meaning.
+
+#![expect(missing_docs, reason = "only the runtime uses these names")]
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::dial::{DialError, open};
+use super::listeners::Listeners;
+use super::peer::PacketSize;
+use super::security::{ReadHalf, Socket, TransportSecurity, WriteHalf};
+use super::warn_limiter::WarnLimiter;
+use super::{Protection, resolve};
+use crate::NetError;
+use crate::frame::{FrameReader, Kind, put_frame};
+use crate::lock::Mutex;
+
+const VERSION: u8 = 1;
+
+/// The limit for each step of a new connection.
+pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// An end that has sent nothing for this time sends a ping.
+const PING_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A connection ends if the other end takes no bytes for this time.
+const STALL_MAX: Duration = Duration::from_secs(30);
+
+/// Senders wait while more bytes than these are queued.
+const QUEUE_BYTES_MAX: usize = 1 << 20;
+
+/// The pause after a failed `accept`, for example because of too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The port at which a node accepts clients.
+pub struct Port {
+    listeners: Listeners,
+    guard: Guard,
+}
+
+/// Does the TLS handshakes of a port.
+#[derive(Clone)]
+pub struct Guard {
+    security: TransportSecurity,
+    warnings: Arc<WarnLimiter>,
+}
+
+impl Port {
+    pub fn open(address: &str, protection: &Protection) -> Result<Self, NetError> {
+        let security = TransportSecurity::open(protection)?;
+        let listeners = Listeners::bind(&[address.to_owned()])?;
+        if let Some(address) = listeners.addresses().find(|at| !protection.suffices(*at)) {
+            return Err(NetError::Unprotected { address });
+        }
+        Ok(Self { listeners, guard: Guard { security, warnings: Arc::default() } })
+    }
+
+    #[expect(clippy::missing_panics_doc, reason = "a port has an address")]
+    pub fn address(&self) -> SocketAddr {
+        self.listeners.addresses().next().expect("a port is open")
+    }
+
+    pub async fn accept(&mut self) -> (TcpStream, SocketAddr, Guard) {
+        loop {
+            match self.listeners.accept().await {
+                Ok((stream, from)) => return (stream, from, self.guard.clone()),
+                Err(error) => self.guard.warn(format_args!("cannot accept a client: {error}")),
+            }
+            sleep(ACCEPT_PAUSE).await;
+        }
+    }
+}
+
+impl Guard {
+    /// Returns the connection, and the name in the verified certificate of the client.
+    pub async fn admit(&self, stream: TcpStream) -> io::Result<(Link, Option<String>)> {
+        stream.set_nodelay(true)?;
+        let socket = self.security.accept(stream, HANDSHAKE_TIME_MAX).await.map_err(invalid)?;
+        #[cfg(feature = "tls")]
+        let name = socket.any_client_name();
+        #[cfg(not(feature = "tls"))]
+        let name = None;
+        Ok((Link::new(socket, Kind::Call, Kind::Reply), name))
+    }
+
+    /// Logs a warning, unless clients have caused many just now.
+    pub fn warn(&self, warning: std::fmt::Arguments<'_>) {
+        self.warnings.warn(warning);
+    }
+}
+
+/// Why a client of a port with this protection could act as a peer, if it could.
+pub fn way_to_peers(clients: &Protection, peers: &Protection) -> Option<String> {
+    let are_peers_open = match peers {
+        Protection::ThisMachine => false,
+        Protection::Plaintext => true,
+        #[cfg(feature = "tls")]
+        Protection::TlsOrPlaintext(_) => true,
+        #[cfg(feature = "tls")]
+        Protection::Tls(peers) => {
+            if let Protection::Tls(clients) | Protection::TlsOrPlaintext(clients) = clients
+                && peers.allowed_names.is_empty()
+                && peers.shares_ca_with(clients).unwrap_or_default()
+            {
+                let remedy = "give clients a CA of their own, or set `allowed_names` of the peers";
+                return Some(format!("peers accept the certificates of clients: {remedy}"));
+            }
+            peers.trust == crate::Trust::Anybody
+        }
+    };
+    (are_peers_open && *clients != Protection::Plaintext).then(|| {
+        "peers need no certificate, so a client could act as one: use `Protection::Tls` between \
+         the nodes, or `Protection::Plaintext` for clients if they may do everything"
+            .to_owned()
+    })
+}
+
+/// Connects a client to nodes.
+#[derive(Debug)]
+pub struct Dialer {
+    security: TransportSecurity,
+    protection: Protection,
+}
+
+impl Dialer {
+    pub fn new(protection: Protection) -> Result<Self, NetError> {
+        Ok(Self { security: TransportSecurity::open(&protection)?, protection })
+    }
+
+    /// An error of the kind `InvalidData` lasts until a setting is changed.
+    pub async fn dial(&self, address: &str) -> io::Result<Link> {
+        let resolved = resolve(address, HANDSHAKE_TIME_MAX).await?;
+        if !resolved.into_iter().all(|at| self.protection.suffices(at)) {
+            return Err(invalid("it is another machine: connect with TLS or explicit plaintext"));
+        }
+        match open(&self.security, address, PacketSize::Large, HANDSHAKE_TIME_MAX).await {
+            Ok(socket) => Ok(Link::new(socket, Kind::Reply, Kind::Call)),
+            Err(DialError::Handshake(error)) if error.is_tls_mismatch() => Err(invalid(error)),
+            Err(error) => Err(io::Error::other(error.to_string())),
+        }
+    }
+}
+
+fn invalid(error: impl std::fmt::Display) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error.to_string())
+}
+
+/// The parts of a connection.
+pub struct Link {
+    pub reader: Reader,
+    pub sender: Arc<Sender>,
+    pub writer: Writer,
+}
+
+impl Link {
+    fn new(socket: Socket, received: Kind, sent: Kind) -> Self {
+        let (reads, socket) = socket.into_split();
+        let (queue, filled, emptied) = Default::default();
+        let sender = Arc::new(Sender { kind: sent, queue, filled, emptied });
+        let reader = Reader { frames: FrameReader::new(reads, VERSION, 0), kind: received };
+        Self { reader, writer: Writer { socket, sender: Arc::clone(&sender) }, sender }
+    }
+}
+
+pub struct Reader {
+    frames: FrameReader<ReadHalf>,
+    kind: Kind,
+}
+
+impl Reader {
+    /// The body of the next frame, which shares the read buffer. Cancel-safe.
+    pub async fn next(&mut self, bytes_max: u64, silence_max: Duration) -> io::Result<Bytes> {
+        self.frames.limit(bytes_max);
+        loop {
+            match self.frames.next().map_err(invalid)? {
+                Some(frame) if frame.kind == Kind::Ping => {}
+                Some(frame) => return frame.expect(self.kind).map_err(invalid),
+                None => timeout(silence_max, self.frames.read()).await.map_err(|_| {
+                    io::Error::new(ErrorKind::TimedOut, format!("silent for {silence_max:?}"))
+                })??,
+            }
+        }
+    }
+}
+
+/// Queues frames. Those of many tasks leave in one write.
+pub struct Sender {
+    kind: Kind,
+    queue: Mutex<BytesMut>,
+    filled: Notify,
+    emptied: Notify,
+}
+
+impl Sender {
+    /// Waits until the queue has room. It never has again after the writer has ended.
+    pub async fn ready(&self) {
+        while self.queue.lock().len() >= QUEUE_BYTES_MAX {
+            let emptied = self.emptied.notified();
+            if self.queue.lock().len() >= QUEUE_BYTES_MAX {
+                emptied.await;
+            }
+        }
+    }
+
+    /// Queues a frame with the body that `body` appends.
+    pub fn send(&self, body: impl FnOnce(&mut BytesMut)) {
+        let mut queue = self.queue.lock();
+        let was_empty = queue.is_empty();
+        put_frame(&mut queue, self.kind, VERSION, body);
+        drop(queue);
+        if was_empty {
+            self.filled.notify_one();
+        }
+    }
+}
+
+pub struct Writer {
+    socket: WriteHalf,
+    sender: Arc<Sender>,
+}
+
+impl Writer {
+    /// Writes the queued frames until the connection fails.
+    pub async fn run(&mut self) -> io::Result<std::convert::Infallible> {
+        let mut frames = BytesMut::new();
+        loop {
+            if timeout(PING_INTERVAL, self.sender.filled.notified()).await.is_err() {
+                // An idle connection gives back the memory of its last burst.
+                frames = BytesMut::new();
+                put_frame(&mut self.sender.queue.lock(), Kind::Ping, VERSION, |_| {});
+            }
+            // The tasks that are ready add their frames first.
+            tokio::task::yield_now().await;
+            std::mem::swap(&mut frames, &mut self.sender.queue.lock());
+            self.sender.emptied.notify_waiters();
+            for part in frames.chunks(QUEUE_BYTES_MAX) {
+                timeout(STALL_MAX, self.socket.write_all(part)).await??;
+            }
+            timeout(STALL_MAX, self.socket.flush()).await??;
+            frames.clear();
+        }
+    }
+}
