@@ -19,6 +19,7 @@ mod input;
 mod output;
 mod range;
 mod switches;
+mod system;
 
 use std::io::{self, Write as _};
 use std::pin::Pin;

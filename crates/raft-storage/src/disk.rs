@@ -3,7 +3,7 @@
 //! * Every file is accessed through [`Disk`] and [`DiskFile`], so that a simulator can lose, tear,
 //!   damage and refuse exactly what real disks do.
 //! * What the real disk creates is accessible to its owner only (0700 and 0600), because a log
-//!   holds all data unencrypted.
+//!   holds all data unencrypted. On Windows it inherits the permissions of its directory.
 //! * Random numbers, the time and the boot id come from the [`Environment`], so that a run can be
 //!   repeated exactly.
 
@@ -11,12 +11,12 @@
 
 mod memory;
 mod removal;
+mod system;
 
 use core::fmt;
 use core::time::Duration;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, IoSlice, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, IoSlice, Seek, Write};
 use std::path::{Path, PathBuf};
 
 #[doc(hidden)]
@@ -142,21 +142,22 @@ impl Environment {
     /// If it has no source of random numbers.
     #[expect(clippy::disallowed_methods, reason = "the one clock of this host")]
     pub fn system() -> io::Result<Self> {
-        let mut source = File::open("/dev/urandom")?;
+        let random = || {
+            let mut bytes = [0; 16];
+            getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
+            Ok(u128::from_le_bytes(bytes))
+        };
+        random()?;
         let began = std::time::Instant::now();
         Ok(Self {
             clock: Box::new(move || began.elapsed()),
-            random: Box::new(move || {
-                let mut bytes = [0; 16];
-                source.read_exact(&mut bytes)?;
-                Ok(u128::from_le_bytes(bytes))
-            }),
+            random: Box::new(random),
             unix_ns: Box::new(|| {
                 let now = std::time::SystemTime::now();
                 let since = now.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
                 u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
             }),
-            boot_id: system_boot_id().unwrap_or(0),
+            boot_id: system::boot_id().unwrap_or(0),
             process: std::process::id(),
         })
     }
@@ -187,19 +188,13 @@ fn splitmix(state: &mut u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Linux draws a random number at each boot; other systems have no equivalent.
-fn system_boot_id() -> Option<u128> {
-    let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    u128::from_str_radix(&text.trim().replace('-', ""), 16).ok()
-}
-
 /// The disk of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn create_directory(&self, path: &Path) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)
+        system::create_private_directory(path)
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
@@ -208,7 +203,7 @@ impl Disk for RealDisk {
             OpenMode::Read => options.read(true),
             OpenMode::ReadWrite => options.read(true).write(true),
             OpenMode::Create => {
-                options.read(true).write(true).create(true).truncate(true).mode(0o600)
+                system::private(options.read(true).write(true).create(true).truncate(true))
             }
         };
         Ok(Box::new(RealFile { file: options.open(path)? }))
@@ -239,12 +234,12 @@ impl Disk for RealDisk {
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        File::open(directory)?.sync_all()
+        system::sync_directory(directory)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        system::private(options.read(true).write(true).create(true).truncate(false));
         let file = options.open(path)?;
         match file.try_lock() {
             Ok(()) => Ok(Box::new(RealLock { file })),
@@ -254,13 +249,11 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(directory)?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        Ok(system::space(directory)?[0])
     }
 
     fn total_bytes(&self, directory: &Path) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(directory)?;
-        Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
+        Ok(system::space(directory)?[1])
     }
 }
 
@@ -270,11 +263,11 @@ struct RealFile {
 
 impl DiskFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        std::os::unix::fs::FileExt::read_at(&self.file, buffer, offset)
+        system::read_at(&self.file, buffer, offset)
     }
 
     fn write_at(&mut self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
-        Ok(rustix::io::pwritev(&self.file, buffers, offset)?)
+        system::write_at(&self.file, buffers, offset)
     }
 
     fn sync_data(&mut self) -> io::Result<()> {
@@ -301,9 +294,7 @@ impl DiskFile for RealFile {
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        #[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
-        rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed)?;
-        Ok(())
+        system::drop_cache(&self.file).unwrap_or(Ok(()))
     }
 }
 

@@ -1,17 +1,14 @@
 //! A directory as a store. The files have all keys and values, so only their owner can read them,
 //! and the group of the directory if it may write there.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+mod system;
+
+use std::fs::{self, File};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
-use std::os::unix::fs::{
-    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
-};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-
-use rustix::io::Errno;
 
 use super::{Content, Store};
 use crate::piece::FULL_FOLDER;
@@ -59,8 +56,7 @@ impl Store for Directory {
             sweep(folder);
         }
         let partial = folder.join(format!("{:x}.{PARTIAL}", RandomState::new().hash_one(&path)));
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
-        share(&file, folder, 0o640);
+        let file = system::create_file(&partial, folder)?;
         let mut out = BufWriter::with_capacity(64 << 10, Paced { file, unsynced: 0 });
         let written = content(&mut out)
             .and_then(|()| out.into_inner()?.file.sync_all())
@@ -77,7 +73,7 @@ impl Store for Directory {
         let file = File::open(&path);
         self.must_be_mounted(path.parent().unwrap_or(&self.top))?;
         let file = ReadOnce(file?);
-        file.leave_cache();
+        system::leave_cache(&file.0);
         Ok(Box::new(io::BufReader::with_capacity(256 << 10, file)))
     }
 
@@ -153,39 +149,15 @@ struct ReadOnce(File);
 impl Read for ReadOnce {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer).map_err(|error| {
-            let is_bad_block = Errno::from_io_error(&error) == Some(Errno::IO);
+            let is_bad_block = system::is_bad_block(&error);
             if is_bad_block { io::Error::new(ErrorKind::InvalidData, error) } else { error }
         })
     }
 }
 
-impl ReadOnce {
-    fn leave_cache(&self) {
-        // The kernel may refuse the advice, and then the cache answers.
-        #[cfg(target_os = "linux")]
-        let _advised = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
-    }
-}
-
 impl Drop for ReadOnce {
     fn drop(&mut self) {
-        self.leave_cache();
-    }
-}
-
-/// Gives a new file to the group of its folder, if that group may write there. A folder for all
-/// users, such as `/tmp`, also needs the set-group-ID bit.
-fn share(file: &File, folder: &Path, mode: u32) {
-    if let Ok(folder) = fs::metadata(folder)
-        && (folder.mode() & 0o022 == 0o020 || folder.mode() & 0o2020 == 0o2020)
-    {
-        // A member that is not in the group keeps the file to itself, which the others report.
-        // A service may be forbidden to change groups, and needs that only without inheritance.
-        if file.metadata().is_ok_and(|it| it.gid() == folder.gid())
-            || fchown(file, None, Some(folder.gid())).is_ok()
-        {
-            _ = file.set_permissions(Permissions::from_mode(mode));
-        }
+        system::leave_cache(&self.0);
     }
 }
 
@@ -199,15 +171,14 @@ fn create_durably(folder: &Path) -> io::Result<()> {
     if parent != folder {
         create_durably(parent)?;
     }
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    share(&File::open(folder)?, parent, 0o2770);
+    system::create_folder(folder, parent)?;
     sync_folder(parent)
 }
 
 /// Some network file systems cannot sync a folder, and make names durable by themselves.
 #[doc(hidden)]
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
-    match File::open(folder)?.sync_all() {
+    match system::open_folder(folder)?.sync_all() {
         Err(it) if matches!(it.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
         result => result,
     }
@@ -227,7 +198,11 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
     use super::*;
 
     fn put(store: &Directory, path: &str) -> io::Result<()> {

@@ -9,7 +9,6 @@ use std::io;
 
 use raft_api::open_channel;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::io::InspectReader;
@@ -118,7 +117,7 @@ impl Dialer {
             }
             Scheme::Unix => {
                 let path = to.socket().unwrap_or_default().to_owned();
-                connect_plain(&target, move |_| UnixStream::connect(path.clone())).await
+                connect_plain(&target, move |_| crate::system::connect_socket(path.clone())).await
             }
         }
     }

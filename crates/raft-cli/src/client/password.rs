@@ -2,11 +2,10 @@
 
 use std::io::{self, BufRead, IsTerminal as _, Read as _, Write as _};
 
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-
 use crate::client::User;
 use crate::input::{InputError, without_bom};
 use crate::output::eprint_line;
+use crate::system::EchoOff;
 
 /// Asks for a password: one line of the input, without its end.
 pub(crate) fn ask(prompt: &str, input: &mut dyn BufRead) -> Result<String, InputError> {
@@ -91,26 +90,6 @@ fn first_word(line: &str) -> String {
 fn print_prompt(text: &str) {
     // A closed standard error is not a failure.
     let _ = io::stderr().lock().write_all(text.as_bytes());
-}
-
-/// Turns off the echo of the terminal until it is dropped.
-struct EchoOff(Termios);
-
-impl EchoOff {
-    fn begin() -> Option<Self> {
-        let before = io::stdin().is_terminal().then(|| tcgetattr(io::stdin()).ok()).flatten()?;
-        let mut quiet = before.clone();
-        quiet.local_modes.remove(LocalModes::ECHO);
-        tcsetattr(io::stdin(), OptionalActions::Flush, &quiet).ok()?;
-        Some(Self(before))
-    }
-}
-
-impl Drop for EchoOff {
-    fn drop(&mut self) {
-        // An error is ignored, because a terminal that is gone needs no echo.
-        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
-    }
 }
 
 /// The limit of a line with a password: far more than the 72 bytes that a server accepts.

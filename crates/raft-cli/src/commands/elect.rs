@@ -2,7 +2,6 @@
 
 use core::cell::Cell;
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt as _;
 
 use clap::Args;
 use raft_api::bytes::Bytes;
@@ -43,7 +42,7 @@ pub(crate) async fn run(
     format: Format,
     args: &ElectArgs,
 ) -> Result<Report, CliError> {
-    let name = Bytes::copy_from_slice(args.name.as_bytes());
+    let name = Bytes::copy_from_slice(args.name.as_encoded_bytes());
     let mut stop = StopSignals::new()?;
     let Some(proposal) = &args.proposal else {
         return tokio::select! {
@@ -51,7 +50,7 @@ pub(crate) async fn run(
             () = stop.received() => Ok(Report::default()),
         };
     };
-    let value = Bytes::copy_from_slice(proposal.as_bytes());
+    let value = Bytes::copy_from_slice(proposal.as_encoded_bytes());
     with_lease(client, LEASE_SECONDS, &Cell::new(false), async |lease| {
         let request = CampaignRequest { name, lease, value };
         let call = async |to: Connection| {

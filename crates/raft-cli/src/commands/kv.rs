@@ -5,7 +5,6 @@
 use core::num::ParseIntError;
 use std::ffi::OsString;
 use std::io::Read;
-use std::os::unix::ffi::OsStrExt as _;
 
 use clap::{Args, ValueEnum};
 use raft_api::bytes::Bytes;
@@ -284,8 +283,8 @@ impl PutArgs {
 
 impl SpanArgs {
     pub(crate) fn range(&self) -> KeyRange {
-        let end = self.range_end.as_ref().map(|end| end.as_bytes());
-        KeyRange::named(self.key.as_bytes(), end, self.prefix, self.from_key)
+        let end = self.range_end.as_ref().map(|end| end.as_encoded_bytes());
+        KeyRange::named(self.key.as_encoded_bytes(), end, self.prefix, self.from_key)
     }
 }
 
@@ -363,5 +362,5 @@ pub(crate) fn parse_lease(text: &str) -> Result<i64, ParseIntError> {
 }
 
 fn bytes(text: &OsString) -> Bytes {
-    Bytes::copy_from_slice(text.as_bytes())
+    Bytes::copy_from_slice(text.as_encoded_bytes())
 }

@@ -4,8 +4,6 @@
 
 use core::cell::Cell;
 use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::process::ExitStatusExt as _;
 use std::process::Stdio;
 
 use clap::Args;
@@ -53,7 +51,7 @@ pub(crate) async fn run(
     // A running command would outlive raftctl, so raftctl waits for it even if the lease is lost.
     let is_running = Cell::new(false);
     with_lease(client, ttl, &is_running, async |lease| {
-        let request = LockRequest { name: Bytes::copy_from_slice(name.as_bytes()), lease };
+        let request = LockRequest { name: Bytes::copy_from_slice(name.as_encoded_bytes()), lease };
         let call =
             async |to: Connection| to.lock().lock(request.clone()).await.map(Response::into_inner);
         let lock = tokio::select! {
@@ -95,14 +93,13 @@ async fn execute(
     let revision = lock.header.map_or(0, |header| header.revision);
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null());
-    command.env("ETCD_LOCK_KEY", OsStr::from_bytes(&lock.key));
+    command.env("ETCD_LOCK_KEY", crate::system::os_string(lock.key.to_vec()));
     command.env("ETCD_LOCK_REV", revision.to_string());
     let status = command.status().await.map_err(|error| CliError::Program {
         name: program.to_owned(),
         error: error.to_string(),
     })?;
-    // A command that a signal ended gets the exit code that shells report for it.
-    let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
+    let code = crate::system::exit_code(status);
     let exit_code = code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
     Ok(Report { exit_code, ..Report::default() })
 }

@@ -4,7 +4,6 @@ mod follow;
 mod interactive;
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt as _;
 use std::process::Stdio;
 
 use clap::Args;
@@ -153,8 +152,8 @@ impl WatchArgs {
                 None => return Err(CliError::Usage("watch needs a key".to_owned())),
             },
         };
-        let end = end.as_ref().map(|end| end.as_bytes());
-        let range = KeyRange::named(key.as_bytes(), end, self.prefix, self.from_key);
+        let end = end.as_ref().map(|end| end.as_encoded_bytes());
+        let range = KeyRange::named(key.as_encoded_bytes(), end, self.prefix, self.from_key);
         Ok(WatchCreateRequest {
             key: range.key,
             range_end: range.range_end,

@@ -3,10 +3,11 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
+
+use super::system;
 
 /// Bytes that are freed in one step.
 const STEP_BYTES: u64 = 8 << 20;
@@ -35,10 +36,12 @@ impl Remover {
     pub(super) fn remove(&'static self, path: &Path) -> io::Result<Option<JoinHandle<()>>> {
         let is_large = fs::symlink_metadata(path)?.len() > STEP_BYTES;
         let file = is_large.then(|| OpenOptions::new().write(true).open(path).ok()).flatten();
+        // Where it cannot be truncated safely, an open file might only keep its name in use.
+        let file = file.filter(|file| system::names(file).is_some());
         fs::remove_file(path)?;
         let Some(file) = file else { return Ok(None) };
         // Otherwise a crash could bring the name back with a part of the content.
-        File::open(path.with_file_name("."))?.sync_all()?;
+        system::sync_directory(&path.with_file_name("."))?;
         let (mut waiting, mut thread) = (self.lock(), None);
         if !waiting.has_thread {
             let builder = thread::Builder::new().name("raft-remove".into());
@@ -77,8 +80,7 @@ pub(super) fn shrink_and_remove(path: &Path) -> io::Result<()> {
 /// Truncates a file to at most one step. One with more than `names` links keeps its content,
 /// because it is part of a backup.
 fn shrink(file: &File, names: u64) -> io::Result<()> {
-    let found = file.metadata()?;
-    let mut bytes = if found.nlink() == names { found.len() } else { 0 };
+    let mut bytes = if system::names(file) == Some(names) { file.metadata()?.len() } else { 0 };
     while bytes > STEP_BYTES {
         bytes -= STEP_BYTES;
         file.set_len(bytes)?;
@@ -88,6 +90,7 @@ fn shrink(file: &File, names: u64) -> io::Result<()> {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use super::*;
 

@@ -1,10 +1,8 @@
 //! Keeps a lease alive while a command uses it, and waits for the signals that end the command.
 
 use core::cell::Cell;
-use std::io;
 use std::pin::pin;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Duration, sleep};
 use tonic::Status;
 
@@ -57,20 +55,18 @@ pub(crate) async fn call_until_answered<T>(
 pub(crate) const PAUSE: Duration = Duration::from_millis(500);
 
 /// Handlers for SIGINT and SIGTERM, which keep these signals from ending the process.
-pub(crate) struct StopSignals([Signal; 2]);
+pub(crate) struct StopSignals(crate::system::StopSignals);
 
 impl StopSignals {
     pub(crate) fn new() -> Result<Self, CliError> {
-        let signals = || -> io::Result<_> {
-            Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
-        };
-        signals()
+        crate::system::stop_signals()
+            .map(Self)
             .map_err(|error| CliError::Program { name: "signals".into(), error: error.to_string() })
     }
 
     /// Waits for one of the signals.
     pub(crate) async fn received(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
+        let (interrupt, terminate) = &mut self.0;
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}

@@ -5,12 +5,13 @@
 //!   is durable before success is reported.
 //! * After any error it is removed.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use raft_backup::{Backup, Fault};
+
+use raft_storage::disk::{Disk as _, RealDisk};
 
 use crate::error::CliError;
 
@@ -34,14 +35,11 @@ impl Draft {
         let failed = |error| failed("create", &part, error);
         // The backup has all data in plaintext, so only its owner may read it.
         let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(false).mode(0o600);
-        let output = options.open(&part).map_err(failed)?;
+        options.write(true).create(true).truncate(false);
+        let output = crate::system::open_private(&mut options, &part).map_err(failed)?;
         // This fails if another process is saving the same file.
         output.try_lock().map_err(|error| failed(error.into()))?;
         output.set_len(0).map_err(failed)?;
-        // A file that an earlier run left behind may have wider permissions. The call may fail on
-        // file systems without permissions, such as FAT.
-        _ = output.set_permissions(Permissions::from_mode(0o600));
         Ok(Self { part, output, unsynced_bytes: 0, is_published: false })
     }
 
@@ -69,8 +67,7 @@ impl Draft {
         self.is_published = true;
         let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
         let directory = parent.unwrap_or_else(|| Path::new("."));
-        let synced = File::open(directory).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| failed("sync", directory, error))
+        RealDisk.sync_directory(directory).map_err(|error| failed("sync", directory, error))
     }
 }
 

@@ -5,7 +5,6 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -66,7 +65,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<Report, CliError> {
 pub(crate) fn run_raftd(command: &str, words: Vec<OsString>) -> Result<Report, CliError> {
     let beside = env::current_exe().ok().map(|own| own.with_file_name("raftd"));
     let raftd = beside.filter(|raftd| raftd.is_file()).unwrap_or_else(|| "raftd".into());
-    let error = Command::new(&raftd).args(words).exec();
+    let error = crate::system::exec(Command::new(&raftd).args(words));
     Err(CliError::Program {
         name: raftd.into(),
         error: format!("{error}; {command} needs the program raftd"),

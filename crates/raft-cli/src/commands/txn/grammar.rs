@@ -5,9 +5,7 @@
 //! quotes. An error names the number of the line, and nothing is sent.
 
 use core::fmt;
-use std::ffi::OsString;
 use std::io::{BufRead, Read as _, Take};
-use std::os::unix::ffi::OsStringExt as _;
 
 use clap::{Parser, Subcommand};
 use raft_api::bytes::Bytes;
@@ -194,7 +192,7 @@ pub(crate) fn parse_line<T: Parser>(line: &[u8]) -> Result<Option<T>, LineError>
     let mut words = Words(line);
     let mut arguments = Vec::new();
     while let Some(word) = words.next(|_| false)? {
-        arguments.push(OsString::from_vec(word));
+        arguments.push(crate::system::os_string(word));
     }
     if arguments.is_empty() {
         return Ok(None);
