@@ -11,6 +11,8 @@ pub(crate) mod isolated_source;
 pub(crate) mod knowledge;
 pub(crate) mod load;
 pub(crate) mod log_limit;
+#[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only typed handles have a feed"))]
+pub(crate) mod log_reader;
 pub(crate) mod peers;
 pub(crate) mod pool;
 pub(crate) mod registry;

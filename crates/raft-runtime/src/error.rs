@@ -67,6 +67,16 @@ pub enum WriteError {
         /// The cause and the remedy.
         reason: String,
     },
+    /// A remote client has found no node that serves the group within the time limit. Not applied.
+    Unreachable {
+        /// The reason at each address.
+        reason: String,
+    },
+    /// A node refuses a remote client, for its permissions or its types. Not applied.
+    Refused {
+        /// The cause.
+        reason: String,
+    },
 }
 
 impl WriteError {
@@ -81,6 +91,8 @@ impl WriteError {
             | Self::StorageFull
             | Self::NoSession
             | Self::UnreadableCommand { .. }
+            | Self::Unreachable { .. }
+            | Self::Refused { .. }
             | Self::Stopped { accepted: false } => Outcome::NotApplied,
             Self::Dropped
             | Self::TimedOut { .. }
@@ -131,6 +143,10 @@ impl fmt::Display for WriteError {
             Self::UnreadableAnswer { reason } => {
                 write!(f, "applied, but the answer cannot be read: {reason}")
             }
+            Self::Unreachable { reason } => {
+                write!(f, "not applied: no node serves the group: {reason}")
+            }
+            Self::Refused { reason } => write!(f, "not applied: {reason}"),
         }
     }
 }
@@ -173,6 +189,18 @@ pub enum ReadError {
     #[error("the database cannot be read: {reason}")]
     Database {
         /// Its error.
+        reason: String,
+    },
+    /// A remote client has found no node that serves the group within the time limit.
+    #[error("no node serves the group: {reason}")]
+    Unreachable {
+        /// The reason at each address.
+        reason: String,
+    },
+    /// A node refuses a remote client or its query. Repeating the read does not help.
+    #[error("{reason}")]
+    Refused {
+        /// The cause.
         reason: String,
     },
 }
@@ -399,6 +427,9 @@ pub enum StartError {
         /// The group.
         group: GroupId,
     },
+    /// The port for clients cannot be opened, or would not be safe.
+    #[error("cannot serve clients: {0}")]
+    Clients(String),
 }
 
 /// Prints the text of [`Display`](fmt::Display), because a `main` that returns an error uses
@@ -433,7 +464,7 @@ fn way_out(error: Option<&ChangeError>) -> String {
 }
 
 /// Formats an error with all its causes, except for those that its text already contains.
-fn with_causes(error: &dyn std::error::Error) -> String {
+pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |error| error.source()) {
         let cause = cause.to_string();

@@ -50,7 +50,8 @@
 //! | for | look at |
 //! |---|---|
 //! | a first program | [`State`], [`Replicated`], [`Raft`], [`Builder`], [`RaftConfig`] |
-//! | clients that retry | [`Session`] |
+//! | programs that are no members | [`remote`]; with a protocol of your own, [`Session`] |
+//! | a stream of the applied commands | [`feed`] |
 //! | members | [`Raft::add_member`], [`cluster`] |
 //! | new releases | [`Encoding`], [`State::VERSION`], [`Raft::wait_for_version`], [`check_types`] |
 //! | limits and other settings | [`Settings`], [`options`] |
@@ -65,6 +66,7 @@
 //! snapshots and starts to fetch those of peers. Slow commands of state machines run on *apply*
 //! threads, which start when they are needed, as does the thread that frees large deleted files.
 //! What a state machine spawns there runs on the *tasks* thread, until the node stops.
+//! All clients and listeners of a process share the *clients* threads.
 
 #[cfg(raft_mutants)]
 compile_error!("`--cfg raft_mutants` compiles known bugs in: use it for raft-sim only");
@@ -72,6 +74,8 @@ compile_error!("`--cfg raft_mutants` compiles known bugs in: use it for raft-sim
 mod clock;
 mod driver;
 mod error;
+#[cfg(feature = "serde")]
+pub mod feed;
 mod handle;
 mod host;
 mod lock;
@@ -79,6 +83,8 @@ mod metrics;
 mod node;
 pub mod port;
 mod random;
+#[cfg(feature = "serde")]
+pub mod remote;
 mod settings;
 mod shared;
 mod subjects;
@@ -109,6 +115,9 @@ pub use self::handle::session::Session;
 pub use self::host::fuzz::fuzz_requests;
 pub use self::host::group_host::GroupHost;
 pub use self::node::builder::Builder;
+#[cfg(feature = "fuzz")]
+#[doc(hidden)]
+pub use self::remote::fuzz::{client_request_seeds, fuzz_client_request};
 pub use self::settings::Settings;
 pub use self::subjects::*;
 #[cfg(feature = "serde")]
@@ -125,11 +134,12 @@ pub use self::{
 #[doc = include_str!("../../../README.md")]
 struct Readme;
 
-/// The examples of the guide that are not complete programs are tested, too. One page needs the
+/// The examples of the guide that are not complete programs are tested, too. Two pages need the
 /// feature `tls`, which the tests of the workspace enable.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/library/errors.md")]
 #[doc = include_str!("../../../docs/library/databases.md")]
 #[doc = include_str!("../../../docs/library/many-groups.md")]
 #[cfg_attr(feature = "tls", doc = include_str!("../../../docs/library/operating.md"))]
+#[cfg_attr(feature = "tls", doc = include_str!("../../../docs/library/clients.md"))]
 struct Guide;

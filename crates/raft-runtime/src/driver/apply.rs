@@ -68,6 +68,8 @@ pub(crate) struct ApplySettings {
     /// Gets the groups that are split off.
     pub(crate) registry: Arc<Registry>,
     pub(crate) comparisons: Comparisons,
+    /// Whether the group has a feed, which needs its effects after a restart.
+    pub(crate) has_feed: bool,
 }
 
 /// The jobs of a group that run on a thread of the pool, and the worker that does them.
@@ -94,7 +96,7 @@ impl Application {
         shared: Arc<Shared>,
         clock: Clock,
         SnapshotAccess { manager, jobs: snapshots }: SnapshotAccess,
-        ApplySettings { pool, backlog_bytes_max, registry, comparisons }: ApplySettings,
+        ApplySettings { pool, backlog_bytes_max, registry, comparisons, has_feed }: ApplySettings,
     ) -> Self {
         let (id, span) = (group.id, group.span.clone());
         let pulse = applier.pulse();
@@ -107,6 +109,7 @@ impl Application {
             snapshots,
             registry,
             comparisons,
+            has_feed,
             pool: pool.clone(),
             fresh_at: BTreeMap::new(),
             entry_nanos: 1000,
@@ -211,6 +214,7 @@ struct Worker {
     snapshots: Jobs,
     registry: Arc<Registry>,
     comparisons: Comparisons,
+    has_feed: bool,
     pool: Pool,
     /// For each pending bounded read, the time at which its index was up to date.
     fresh_at: BTreeMap<Ticket, Time>,
@@ -306,13 +310,9 @@ impl Worker {
             }
             Job::Capture(capture, turn) => {
                 let source = self.applier.capture(&capture)?;
-                let to = self.group.clone();
-                self.snapshots.submit(snapshot_thread::Job::Build(Build {
-                    to,
-                    capture,
-                    source,
-                    turn,
-                }));
+                let effects = self.has_feed.then(|| self.applier.pulse().effects().encode());
+                let build = Build { to: self.group.clone(), capture, source, turn, effects };
+                self.snapshots.submit(snapshot_thread::Job::Build(build));
             }
             Job::Inspect(Inspect(inspect)) => inspect(&mut self.applier),
             Job::Read { index, ticket, query, fresh_at } => {

@@ -47,7 +47,7 @@ pub(crate) struct Description {
     pub(crate) has_other_types: bool,
     pub(crate) fingerprints: Vec<(Index, u64)>,
     pub(crate) types: Bytes,
-    /// What its catalog says of the programs of nodes, and of the backups of the group.
+    /// What its catalog says of the programs and listeners of nodes, and of the group's backups.
     pub(crate) facts: Vec<Fact>,
 }
 
@@ -147,6 +147,7 @@ impl Running {
             types: if with_types && fits { self.stored_types.clone() } else { Bytes::new() },
             facts: catalog
                 .programs()
+                .chain(catalog.listeners().filter(|_| self.metrics.group.is_none()))
                 .chain(backups.map(|it| Fact::Group(self.group, it.clone())))
                 .collect(),
         }

@@ -20,6 +20,7 @@ use std::time::Duration;
 use raft_core::{Base, Entry, Envelope, GroupId, Load, Persist, SnapshotId, Time};
 use raft_net::Transport;
 use raft_storage::{Storage, StorageError, write};
+use tokio::sync::oneshot;
 
 use crate::clock::Clock;
 use crate::driver::log_limit::LogLimit;
@@ -175,6 +176,17 @@ impl Disk {
         // The send cannot fail, because this function waits for the result.
         self.submit(Job::Use(Box::new(move |storage| drop(sender.send(work(storage))))));
         result.recv().ok()
+    }
+
+    /// Like [`with_storage`](Self::with_storage), for a task.
+    pub(crate) fn use_storage<T: Send + 'static, W>(&self, work: W) -> oneshot::Receiver<T>
+    where
+        W: FnOnce(&mut dyn Storage) -> T + Send + 'static,
+    {
+        let (sender, result) = oneshot::channel();
+        // The caller may have dropped its future.
+        self.submit(Job::Use(Box::new(move |storage| drop(sender.send(work(storage))))));
+        result
     }
 
     fn submit(&self, job: Job) {

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use crate::driver::knowledge::Knowledge;
 use crate::driver::knowledge::Types;
+use crate::driver::log_reader::LogReader;
 use crate::error::{End, WriteError};
 use crate::metrics::Metrics;
 use crate::shared::group_state::Shared;
@@ -24,6 +25,7 @@ pub(crate) struct Running {
     pub(crate) inputs: Arc<InputQueue>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) metrics: Metrics,
+    pub(crate) log: Arc<LogReader>,
     /// Set when the node has stopped.
     pub(crate) ended: watch::Receiver<Option<End>>,
     pub(crate) timeouts: Timeouts,

@@ -65,6 +65,8 @@ pub(crate) struct Build {
     pub(crate) source: Box<dyn SnapshotSource>,
     /// Number of members that write their snapshot before this node.
     pub(crate) turn: u32,
+    /// What a feed has to know of the entries before the snapshot.
+    pub(crate) effects: Option<Bytes>,
 }
 
 /// The job queue of the snapshot thread.
@@ -212,9 +214,12 @@ impl Worker {
         }
     }
 
-    fn build(&self, Build { to, capture, mut source, .. }: Build, patience: Duration) {
+    fn build(&self, Build { to, capture, mut source, effects, .. }: Build, patience: Duration) {
         let (group, _entered) = (to.id, to.span.clone().entered());
         let began = self.clock.now();
+        if let Some(Err(error)) = effects.map(|it| self.manager.store_effects(group, &it)) {
+            tracing::warn!(%error, "after a restart, feeds will begin at the snapshot");
+        }
         let write = |source: &mut dyn SnapshotSource| {
             let mut source = UntilStop { source, is_stopping: &self.is_stopping };
             self.manager.build(group, &capture, &mut source)

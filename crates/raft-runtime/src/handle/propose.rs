@@ -167,9 +167,9 @@ impl Raft {
         let result =
             self.submit_until_deadline(refused, payload, requested_at, may_be_applied).await;
         if let (Err(WriteError::Session(SessionError::AnswerGone)), Some(tag)) = (&result, tag)
-            && let Some(bytes) = Box::pin(self.fetch_answer(tag)).await
+            && let Some(response) = Box::pin(self.fetch_answer(tag)).await
         {
-            return Ok(Response { bytes, ..Response::default() });
+            return Ok(response);
         }
         result.map_err(|error| self.explained(error))
     }
@@ -257,7 +257,7 @@ impl Raft {
 
     /// The error of a refused proposal; `None` if it can be retried. `may_be_applied` is set if
     /// the outcome of an earlier attempt is unknown, whatever became of this one.
-    pub(super) fn refused(
+    pub(crate) fn refused(
         &self,
         refusal: &Refusal,
         bytes: usize,

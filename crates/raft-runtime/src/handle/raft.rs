@@ -565,11 +565,14 @@ impl Raft {
         let mut ended = self.node.ended.clone();
         // An error means that the node has stopped already.
         let _ = ended.wait_for(Option::is_some).await;
+        if self.node.metrics.group.is_none() {
+            self.node.knowledge.listeners.closed().await;
+        }
     }
 }
 
 /// Effectively no limit, and small enough to be added to any `Instant`.
-const NO_LIMIT: Duration = Duration::from_hours(24 * 365);
+pub(crate) const NO_LIMIT: Duration = Duration::from_hours(24 * 365);
 
 /// A request that waits for its result. Dropping it removes its state from the main loop.
 pub(crate) struct PendingRequest<'a> {

@@ -20,6 +20,7 @@ use crate::error::WriteError;
 use crate::handle::raft::Raft;
 use crate::lock::Mutex;
 use crate::random::random_u64;
+use crate::shared::pending::Response;
 
 /// A client session: every command proposed through it is applied exactly once, even if the leader
 /// changes or answers are lost. Cheap to clone; clones share the session.
@@ -119,23 +120,27 @@ impl Raft {
         Ok(self.session(self.submit(open, requested_at, false).await?.id.index))
     }
 
+    /// A session uses a quarter of the limit of commands, and leaves the rest for others.
+    pub(crate) fn session_window(&self) -> u64 {
+        (self.node.shared.session_limits.commands_max / 4).max(1)
+    }
+
     fn session(&self, client: Index) -> Session {
-        // A session uses a quarter of the limit, and leaves the rest for other sessions and for
-        // retries.
-        let window = (self.node.shared.session_limits.commands_max / 4).max(1);
+        let window = self.session_window();
         let serials = Serials { inner: Mutex::default(), window, moved: Notify::new() };
         Session { raft: self.clone(), client, serials: Arc::new(serials) }
     }
 
     /// Asks the other members for an answer that this node lacks, because its state machine held
     /// the command at its start.
-    pub(super) async fn fetch_answer(&self, tag: SessionTag) -> Option<Bytes> {
+    pub(super) async fn fetch_answer(&self, tag: SessionTag) -> Option<Response> {
+        let id = self.with_applier(move |it| it.entry_of(tag)).await.ok()??;
         let question = Question::Answer { tag, applied: self.applied_index() };
         for node in self.membership().await.members().keys().filter(|node| **node != self.id()) {
-            if let Ok(answer) =
+            if let Ok(bytes) =
                 self.node.ask(*node, question, self.node.timeouts.attempt_timeout).await
             {
-                return Some(answer);
+                return Some(Response { id, bytes, ..Response::default() });
             }
         }
         None
@@ -245,6 +250,10 @@ impl Request {
     ///
     /// [`WriteError`]. Unless the session ended, the request can be sent again.
     pub async fn send(&self) -> Result<Bytes, WriteError> {
+        Ok(self.submit().await?.bytes)
+    }
+
+    pub(crate) async fn submit(&self) -> Result<Response, WriteError> {
         let Session { raft, client, serials } = &self.session;
         raft.check(&self.command)?;
         let requested_at = Instant::now();
@@ -258,7 +267,7 @@ impl Request {
         let tag = SessionTag { client, serial, answered };
         let payload = Payload::in_session(tag, self.command.clone());
         let may_be_applied = self.is_sent.swap(true, Ordering::Relaxed);
-        Ok(raft.submit(payload, requested_at, may_be_applied).await?.bytes)
+        raft.submit(payload, requested_at, may_be_applied).await
     }
 }
 

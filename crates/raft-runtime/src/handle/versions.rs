@@ -97,7 +97,7 @@ impl Raft {
     }
 
     /// Whether all members can apply the entry that opens a session with a random id.
-    pub(super) async fn may_name_sessions(&self, deadline: Instant) -> bool {
+    pub(crate) async fn may_name_sessions(&self, deadline: Instant) -> bool {
         if self.node.allows_downgrade {
             return false;
         }

@@ -157,7 +157,7 @@ impl GroupHost {
     }
 
     /// Passes new facts to all known nodes in the background.
-    pub(super) fn spread(&self, news: Vec<Fact>) {
+    pub(crate) fn spread(&self, news: Vec<Fact>) {
         let host = self.clone();
         self.inner.runtime.spawn(async move {
             drop(host.learn(news.clone()).await);

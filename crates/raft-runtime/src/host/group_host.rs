@@ -230,6 +230,11 @@ impl GroupHost {
         self.registry().running().into_iter().map(move |running| Raft::new(running, timeout))
     }
 
+    #[cfg(feature = "serde")]
+    pub(crate) fn transport(&self) -> &dyn raft_net::Transport {
+        &*self.inner.resources.transport
+    }
+
     pub(crate) fn registry(&self) -> &Registry {
         &self.inner.resources.registry
     }
@@ -257,6 +262,7 @@ impl GroupHost {
         self.inner.stop.send_replace(true);
         // An error means that the thread has ended already.
         let _ = self.inner.stopped.clone().wait_for(|has_stopped| *has_stopped).await;
+        self.registry().knowledge.listeners.closed().await;
     }
 
     /// Waits until the node has been [shut down](Self::shutdown), or until an error has ended all

@@ -68,6 +68,11 @@ pub(crate) fn recover(
 ) -> Result<Recovered, StartError> {
     let applier = restore_state(state, opened, group, &restored)?;
     let applier = applier.with_verified_payloads(is_verified);
+    if let Some(stored) =
+        restored.snapshot.as_ref().and_then(|_| opened.manager.stored_effects(group))
+    {
+        applier.pulse().effects().adopt(stored);
+    }
     // Members that were bootstrapped with different states may have the same id of a history.
     let is_backup = |it: &SnapshotMeta| {
         it.last_included == FIRST

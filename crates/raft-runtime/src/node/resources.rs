@@ -18,6 +18,7 @@ use crate::driver::disk_thread::Disk;
 use crate::driver::executor::Executor;
 use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, Watch};
 use crate::driver::log_limit::LogLimit;
+use crate::driver::log_reader::{LogReader, Pages};
 use crate::driver::pool::Pool;
 use crate::driver::registry::Registry;
 use crate::driver::running::{Running, Timeouts};
@@ -73,6 +74,7 @@ pub(crate) struct Resources {
     pub(crate) stages: StageTimes,
     pub(crate) events: Arc<HostEvents>,
     pub(crate) pool: Pool,
+    pages: Arc<Pages>,
 }
 
 impl Resources {
@@ -122,7 +124,11 @@ impl Resources {
         .map_err(system)?;
         let (disk, stages, events) = (Arc::new(disk), StageTimes::default(), Arc::default());
         registry.knowledge.disk.get_or_init(|| Arc::downgrade(&disk));
-        Ok((Self { opened, registry, transport, disk, snapshots, stages, events, pool }, executor))
+        registry.knowledge.config.get_or_init(|| config.clone());
+        let pages = Arc::default();
+        let own =
+            Self { opened, registry, transport, disk, snapshots, stages, events, pool, pages };
+        Ok((own, executor))
     }
 
     /// Prepares a group to run. Returns its handle, its main loop, and the sender that notifies the
@@ -142,7 +148,7 @@ impl Resources {
         let newcomer = Newcomer::new(&node, settings.types.is_some(), first_fingerprint);
         let watch = Watch::new(&applier, settings.operation_timeout, newcomer);
         let (ended_sender, ended) = watch::channel(None);
-        let running = Arc::new(self.running(&group, &shared, ended, settings, types));
+        let running = self.running((&group, &applier), &shared, ended, settings, types);
         let application = Application::new(
             applier,
             group,
@@ -154,6 +160,7 @@ impl Resources {
                 backlog_bytes_max: settings.config.limits.apply_backlog_bytes_max,
                 registry: Arc::clone(&self.registry),
                 comparisons: Comparisons::new(&running, settings.config.snapshots.entries),
+                has_feed: settings.check_command.is_some(),
             },
         );
         let log_growth =
@@ -194,19 +201,27 @@ impl Resources {
 
     fn running(
         &self,
-        group: &GroupQueue,
+        (group, applier): (&GroupQueue, &Applier),
         shared: &Arc<Shared>,
         ended: watch::Receiver<Option<End>>,
         settings: &GroupSettings,
         stored_types: Vec<u8>,
-    ) -> Running {
-        Running {
+    ) -> Arc<Running> {
+        Arc::new(Running {
             id: settings.config.node_id(),
             group: group.id,
             application_version: settings.application_version,
             inputs: Arc::clone(&group.inputs),
             shared: Arc::clone(shared),
             metrics: self.metrics(group.id, shared),
+            log: Arc::new(LogReader {
+                group: group.id,
+                pulse: applier.pulse(),
+                inputs: Arc::clone(&group.inputs),
+                disk: Arc::downgrade(&self.disk),
+                pages: Arc::clone(&self.pages),
+                newest: Mutex::default(),
+            }),
             ended,
             timeouts: Timeouts::new(&settings.config, settings.trace_one_in),
             copies: Arc::clone(&self.opened.copies),
@@ -215,7 +230,7 @@ impl Resources {
             check_command: settings.check_command,
             stored_types: self.registry.knowledge.share_types(stored_types.into()),
             allows_downgrade: settings.config.allows_downgrade(),
-        }
+        })
     }
 
     fn metrics(&self, id: GroupId, shared: &Arc<Shared>) -> Metrics {

@@ -234,6 +234,10 @@ impl InputQueue {
         inner.forwarded.shrink_to_fit();
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        self.inner.lock().is_closed
+    }
+
     /// Closes the queue, drops its inputs and returns the remaining proposals.
     pub(crate) fn close(&self) -> Vec<Proposal> {
         let mut inner = self.inner.lock();

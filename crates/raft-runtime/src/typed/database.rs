@@ -115,7 +115,7 @@ impl<D: Database> Slot<D> {
 const CANNOT_SPLIT: &str = "the database cannot split: implement `Database::splittable`";
 
 impl<D: Database> DatabaseStateMachine<D> {
-    pub(super) const FORMAT: Format = Format::new(Encoding::Named, D::VERSION);
+    pub(crate) const FORMAT: Format = Format::new(Encoding::Named, D::VERSION);
 
     /// Creates a state machine for the database that `open` opens or creates.
     pub fn new<E: Into<FatalError>>(

@@ -5,6 +5,7 @@
 //! format: the version of the program, the fingerprint, and the value itself.
 
 mod fingerprint;
+mod limits;
 mod loss;
 
 use bytes::Bytes;
@@ -51,7 +52,7 @@ const NO_ANSWER: &[u8] = b"\xffthe answer cannot be encoded: ";
 
 /// The encoding of a program, and its version.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Format {
+pub(crate) struct Format {
     encoding: Encoding,
     version: u32,
     /// The program may drop fields that the versions below this one have stored.
@@ -59,7 +60,7 @@ pub(super) struct Format {
 }
 
 impl Format {
-    pub(super) const fn new(encoding: Encoding, version: u32) -> Self {
+    pub(crate) const fn new(encoding: Encoding, version: u32) -> Self {
         Self { encoding, version, drops_below: 0 }
     }
 
@@ -84,7 +85,7 @@ impl Format {
     }
 
     /// Encodes a value, and reads it back. A large value is dropped before its copy is made.
-    pub(super) fn write_checked<T: Serialize + DeserializeOwned>(
+    pub(crate) fn write_checked<T: Serialize + DeserializeOwned>(
         self,
         value: impl Serialize,
     ) -> Result<Bytes, String> {
@@ -122,7 +123,7 @@ impl Format {
         (second == Ok(first)).then_some(()).ok_or_else(|| MISREAD.to_owned())
     }
 
-    pub(super) fn write_command<C: Serialize + DeserializeOwned>(
+    pub(crate) fn write_command<C: Serialize + DeserializeOwned>(
         self,
         command: &C,
     ) -> Result<Bytes, WriteError> {
@@ -130,7 +131,7 @@ impl Format {
     }
 
     /// Fails for a command that this node would not apply as the others do.
-    pub(super) fn read_command<C: Serialize + DeserializeOwned>(
+    pub(crate) fn read_command<C: Serialize + DeserializeOwned>(
         self,
         id: EntryId,
         bytes: &[u8],
@@ -155,12 +156,12 @@ impl Format {
         })
     }
 
-    pub(super) fn write_answer<A: Serialize + DeserializeOwned>(self, answer: A) -> Bytes {
+    pub(crate) fn write_answer<A: Serialize + DeserializeOwned>(self, answer: A) -> Bytes {
         let bytes = self.write_checked::<A>(answer);
         bytes.unwrap_or_else(|reason| [NO_ANSWER, reason.as_bytes()].concat().into())
     }
 
-    pub(super) fn read_answer<A: Serialize + DeserializeOwned>(
+    pub(crate) fn read_answer<A: Serialize + DeserializeOwned>(
         self,
         bytes: &[u8],
     ) -> Result<A, WriteError> {
@@ -171,8 +172,36 @@ impl Format {
         answer.map_err(|reason| WriteError::UnreadableAnswer { reason })
     }
 
+    /// Decodes a command or a query of a remote client, as a node would apply it.
+    pub(crate) fn read_limited<T: Serialize + DeserializeOwned>(
+        self,
+        bytes: &[u8],
+    ) -> Result<T, String> {
+        if self.encoding == Encoding::Compact {
+            limits::check::<T>(&mut postcard::Deserializer::from_bytes(bytes), bytes.len())?;
+        } else {
+            let (_, _, value) = named_head(bytes)?;
+            let reader = || rmp_serde::Deserializer::from_read_ref(value).with_human_readable();
+            limits::check::<IgnoredAny>(&mut reader(), bytes.len())?;
+            limits::check::<T>(&mut reader(), bytes.len())?;
+        }
+        self.dropping_below(0).read(bytes)
+    }
+
+    /// Decodes an answer at a remote client. The node may be later, and have more fields.
+    pub(crate) fn read_reply<A: Serialize + DeserializeOwned>(
+        self,
+        mut bytes: &[u8],
+    ) -> Result<A, String> {
+        match bytes.strip_prefix(NO_ANSWER) {
+            Some(reason) => Err(String::from_utf8_lossy(reason).into_owned()),
+            None if self.encoding == Encoding::Compact => self.read(bytes),
+            None => Ok(Named::take(&mut bytes)?.value),
+        }
+    }
+
     /// Decodes exactly one value.
-    pub(super) fn read<T: Serialize + DeserializeOwned>(
+    pub(crate) fn read<T: Serialize + DeserializeOwned>(
         self,
         mut bytes: &[u8],
     ) -> Result<T, String> {
@@ -224,12 +253,9 @@ struct Named<'a, T> {
 
 impl<'a, T: Serialize + DeserializeOwned> Named<'a, T> {
     fn take(bytes: &mut &'a [u8]) -> Result<Self, String> {
-        *bytes = bytes.strip_prefix(&[NAMED]).ok_or("it was not stored with Encoding::Named")?;
+        let (version, written, all) = named_head(bytes)?;
         let failed = |error: rmp_serde::decode::Error| error.to_string();
-        let mut header = rmp_serde::Deserializer::new(&mut *bytes);
-        let version = u32::deserialize(&mut header).map_err(failed)?;
-        let written = u64::deserialize(&mut header).map_err(failed)?;
-        let all = *bytes;
+        *bytes = all;
         // Only the reader of a slice lends its texts to a type, and it does not say where it ends.
         IgnoredAny::deserialize(&mut rmp_serde::Deserializer::new(&mut *bytes)).map_err(failed)?;
         let stored = &all[..all.len() - bytes.len()];
@@ -238,6 +264,15 @@ impl<'a, T: Serialize + DeserializeOwned> Named<'a, T> {
         let is_same = fingerprint(&value, Encoding::Named) == Ok(written);
         Ok(Self { version, value, is_same, stored })
     }
+}
+
+/// The version and the fingerprint of a named value, and the bytes after them.
+fn named_head(bytes: &[u8]) -> Result<(u32, u64, &[u8]), String> {
+    let mut rest = bytes.strip_prefix(&[NAMED]).ok_or("it was not stored with Encoding::Named")?;
+    let mut head = rmp_serde::Deserializer::new(&mut rest);
+    let version = u32::deserialize(&mut head).map_err(|error| error.to_string())?;
+    let written = u64::deserialize(&mut head).map_err(|error| error.to_string())?;
+    Ok((version, written, rest))
 }
 
 /// Addresses and ids get their form for people, because serde reads that one inside of `flatten`,

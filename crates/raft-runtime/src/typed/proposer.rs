@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::error::WriteError;
 use crate::handle::raft::Raft;
 use crate::handle::session::Session;
+use crate::shared::pending::Response;
 
 /// Maximum number of sessions in which a command is tried, if each ends before the command is sent.
 const SESSIONS_TRIED_MAX: usize = 3;
@@ -18,11 +19,15 @@ const SESSIONS_TRIED_MAX: usize = 3;
 pub(super) struct Proposer(Arc<Mutex<Option<Session>>>);
 
 impl Proposer {
-    pub(super) async fn propose(&self, raft: &Raft, command: Bytes) -> Result<Bytes, WriteError> {
+    pub(super) async fn propose(
+        &self,
+        raft: &Raft,
+        command: Bytes,
+    ) -> Result<Response, WriteError> {
         for _ in 0..SESSIONS_TRIED_MAX {
             let session = self.session(raft).await?;
-            let answer = session.propose(command.clone()).await;
-            if answer != Err(WriteError::NoSession) {
+            let answer = session.request(command.clone()).submit().await;
+            if !matches!(answer, Err(WriteError::NoSession)) {
                 return answer;
             }
             // The session was idle and has been evicted.

@@ -9,6 +9,7 @@ use tokio::time::timeout_at;
 use crate::error::{ReadError, StartError, WriteError};
 use crate::handle::raft::{Consistency, Raft};
 use crate::node::builder::Builder;
+use crate::shared::pending::Response;
 use crate::typed::compatibility::{compare_types, types_of};
 use crate::typed::proposer::Proposer;
 use crate::typed::state::{State, TypedStateMachine};
@@ -50,7 +51,7 @@ use crate::typed::state::{State, TypedStateMachine};
 #[derive(Clone)]
 pub struct Replicated<S> {
     raft: Raft,
-    state: TypedStateMachine<S>,
+    pub(crate) state: TypedStateMachine<S>,
     proposer: Proposer,
 }
 
@@ -90,8 +91,12 @@ impl<S: State> Replicated<S> {
     ///
     /// [`WriteError`]; its [`outcome`](WriteError::outcome) tells whether the command was applied.
     pub async fn propose(&self, command: S::Command) -> Result<S::Answer, WriteError> {
+        TypedStateMachine::<S>::answer(&self.submit(command).await?.bytes)
+    }
+
+    pub(crate) async fn submit(&self, command: S::Command) -> Result<Response, WriteError> {
         let command = TypedStateMachine::<S>::try_command(&command)?;
-        TypedStateMachine::<S>::answer(&self.proposer.propose(&self.raft, command).await?)
+        self.proposer.propose(&self.raft, command).await
     }
 
     /// Like [`propose`](Self::propose), but fails with [`WriteError::Overloaded`] at once if too

@@ -6,20 +6,24 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use raft_core::{FatalError, GroupId, SessionTag, Term};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 use crate::error::{ReadError, StartError, WriteError};
 use crate::handle::raft::{Consistency, Raft};
 use crate::host::group_host::GroupHost;
 use crate::host::replica::GroupBuilder;
 use crate::node::builder::Builder;
+use crate::shared::pending::Response;
 use crate::typed::database::{Database, DatabaseStateMachine, Slot};
 use crate::typed::proposer::Proposer;
 
 /// Maximum number of views that the reads of one replica use at a time.
 const READS_MAX: usize = 32;
+
+/// A view, and what keeps its database from being deleted; `None` if the replica has stopped.
+type Viewed<D> = Option<Result<(<D as Database>::View, std::sync::mpsc::Sender<()>), FatalError>>;
 
 /// A handle on a [`Database`] that is replicated to every node of a group. Cheap to clone.
 pub struct ReplicatedDatabase<D> {
@@ -88,9 +92,12 @@ impl<D: Database> ReplicatedDatabase<D> {
     ///
     /// [`WriteError`]; its [`outcome`](WriteError::outcome) tells whether the command was applied.
     pub async fn propose(&self, command: D::Command) -> Result<D::Answer, WriteError> {
+        DatabaseStateMachine::<D>::FORMAT.read_answer(&self.submit(command).await?.bytes)
+    }
+
+    pub(crate) async fn submit(&self, command: D::Command) -> Result<Response, WriteError> {
         let command = DatabaseStateMachine::<D>::command(&command)?;
-        let answer = self.proposer.propose(&self.raft, command).await?;
-        DatabaseStateMachine::<D>::FORMAT.read_answer(&answer)
+        self.proposer.propose(&self.raft, command).await
     }
 
     /// Proposes a command of a remote client, as [`Raft::propose_marked`] does. A repeated tag gets
@@ -122,9 +129,26 @@ impl<D: Database> ReplicatedDatabase<D> {
     ) -> Result<T, ReadError> {
         let deadline = self.raft.deadline();
         self.raft.barrier(consistency).await?;
+        let (turn, viewer) = (self.turn(deadline).await?, self.viewer());
+        Self::look_at(self.raft.with_applier(move |_| viewer()).await?, turn, look).await
+    }
+
+    pub(crate) async fn turn(&self, deadline: Instant) -> Result<OwnedSemaphorePermit, ReadError> {
         let turn = timeout_at(deadline, Arc::clone(&self.reads).acquire_owned()).await;
-        let (turn, slot) = (turn.map_err(|_| ReadError::Overloaded)?, Weak::clone(&self.slot));
-        let view = self.raft.with_applier(move |_| slot.upgrade().map(|it| it.view())).await?;
+        turn.ok().and_then(Result::ok).ok_or(ReadError::Overloaded)
+    }
+
+    /// Takes a view. It has to run between two batches.
+    pub(crate) fn viewer(&self) -> impl FnOnce() -> Viewed<D> + use<D> {
+        let slot = Weak::clone(&self.slot);
+        move || slot.upgrade().map(|it| it.view())
+    }
+
+    pub(crate) async fn look_at<T: Send + 'static>(
+        view: Viewed<D>,
+        turn: OwnedSemaphorePermit,
+        look: impl FnOnce(D::View) -> T + Send + 'static,
+    ) -> Result<T, ReadError> {
         let failed = |error: FatalError| ReadError::Database { reason: error.reason().to_owned() };
         let (view, user) = view.ok_or(ReadError::Stopped)?.map_err(failed)?;
         let read = spawn_blocking(move || {

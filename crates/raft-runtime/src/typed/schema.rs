@@ -63,13 +63,38 @@ impl Shape {
     /// describe themselves, so they only have to differ from all compact ones.
     pub(crate) fn of<S: State>() -> (Self, Option<String>) {
         if S::ENCODING == Encoding::Named {
-            let kind = Kind::Value("in Encoding::Named".to_owned());
-            let part =
-                |name: &str| (name.into(), NamedKind { label: name.into(), kind: kind.clone() });
-            return (Self(["command", "state"].map(part).into()), None);
+            return (Self::named(&["command", "state"]), None);
         }
         // Each of thousands of groups needs the shape at its start.
         TRACED.lock().entry(TypeId::of::<S>()).or_insert_with(Self::trace::<S>).clone()
+    }
+
+    /// The parts of commands, answers, queries and their results, which the type `K` has.
+    pub(crate) fn of_calls<K: 'static, C, A, Q, F>(encoding: Encoding) -> Self
+    where
+        C: DeserializeOwned,
+        A: DeserializeOwned,
+        Q: DeserializeOwned,
+        F: DeserializeOwned,
+    {
+        if encoding == Encoding::Named {
+            return Self::named(&["command"]);
+        }
+        let trace = || {
+            let mut shape = Self::default();
+            shape.add::<C>("command");
+            shape.add::<A>("answer");
+            shape.add::<Q>("query");
+            shape.add::<F>("found");
+            (shape, None)
+        };
+        TRACED.lock().entry(TypeId::of::<K>()).or_insert_with(trace).0.clone()
+    }
+
+    fn named(parts: &[&str]) -> Self {
+        let kind = Kind::Value("in Encoding::Named".to_owned());
+        let part = |name: &&str| NamedKind { label: (*name).into(), kind: kind.clone() };
+        Self(parts.iter().map(|name| ((*name).into(), part(name))).collect())
     }
 
     fn trace<S: State>() -> (Self, Option<String>) {

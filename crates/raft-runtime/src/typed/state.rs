@@ -119,7 +119,8 @@ pub struct TypedStateMachine<S> {
 type Part<S> = (u64, u64, S);
 
 impl<S: State> TypedStateMachine<S> {
-    const FORMAT: Format = Format::new(S::ENCODING, S::VERSION).dropping_below(S::CONVERTS_BELOW);
+    pub(crate) const FORMAT: Format =
+        Format::new(S::ENCODING, S::VERSION).dropping_below(S::CONVERTS_BELOW);
 
     /// Creates a state machine with this initial state, which must be the same on every node.
     pub fn new(state: S) -> Self {

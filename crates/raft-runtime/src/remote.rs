@@ -1,0 +1,81 @@
+//! Programs that are no members: their [`Client`], and the [`Listener`] at which nodes serve them.
+//!
+//! ```
+//! use raft_runtime::remote::{Client, Queries};
+//! use raft_runtime::{Consistency, GroupId, Loopback, MemoryStorage, Raft, RaftConfig, State};
+//!
+//! #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+//! struct Counter(u64);
+//!
+//! impl State for Counter {
+//!     type Command = u64;
+//!     type Answer = ();
+//!     fn apply(&mut self, number: u64) {
+//!         self.0 += number;
+//!     }
+//! }
+//!
+//! impl Queries for Counter {
+//!     type Query = ();
+//!     type Found = u64;
+//!     fn query(&self, (): ()) -> u64 {
+//!         self.0
+//!     }
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let node = Raft::builder(RaftConfig::new(1, vec![]))
+//!     .storage(MemoryStorage::new())
+//!     .transport(Loopback::network().join())
+//!     .replicate(Counter::default())?;
+//! let address = node.serve_clients("127.0.0.1:0", |_caller, _group, _action| true)?;
+//!
+//! let counter = Client::connect([address]).await?.group::<Counter>(GroupId::ZERO);
+//! counter.propose(2).await?;
+//! assert_eq!(counter.query(Consistency::Linearizable, ()).await?, 2);
+//! # node.raft().shutdown().await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! `docs/library/clients.md` has the rules and the limits.
+
+mod announce;
+mod client;
+mod connection;
+#[cfg(feature = "fuzz")]
+pub(crate) mod fuzz;
+mod group;
+mod listener;
+mod route;
+mod serve;
+mod service;
+mod wire;
+
+use std::sync::OnceLock;
+
+use tokio::runtime::{Builder, Runtime};
+
+pub use self::client::{Client, ConnectError};
+pub use self::group::{Remote, RemoteDatabase, RemoteState};
+pub use self::listener::{Action, Caller, Listener};
+pub use self::service::{DatabaseQueries, Queries, Served};
+
+const THREADS_MAX: usize = 8;
+
+/// Runs the connections of all clients and listeners of a process. So they neither delay the
+/// heartbeats of a node, nor depend on the runtime of the program.
+fn runtime() -> std::io::Result<&'static Runtime> {
+    static RUNTIME: OnceLock<Runtime> = OnceLock::new();
+    if let Some(runtime) = RUNTIME.get() {
+        return Ok(runtime);
+    }
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).clamp(2, THREADS_MAX);
+    let mut builder = Builder::new_multi_thread();
+    let new = builder.worker_threads(threads).thread_name("raft-clients").enable_all().build()?;
+    if let Err(second) = RUNTIME.set(new) {
+        second.shutdown_background();
+    }
+    runtime()
+}

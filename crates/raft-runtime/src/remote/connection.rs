@@ -1,0 +1,159 @@
+//! The connection of a client to one node, which all its calls share.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use raft_net::link::{Dialer, HANDSHAKE_TIME_MAX, Link, Reader, Sender, Writer};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::feed::Position;
+use crate::lock::Mutex;
+use crate::remote::wire::{
+    self, Ask, Failure, HEAD_BYTES_MAX, HELLO, PART_BYTES, Reply, Request, Welcome,
+};
+
+/// A node pings twice a second, so one that is silent for this time is gone.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// Enough for a part, and for the addresses of thousands of nodes.
+const FRAME_BYTES_MAX: u64 = 4 * PART_BYTES as u64;
+
+pub(super) struct Connection {
+    pub(super) welcome: Welcome,
+    sender: Arc<Sender>,
+    /// The last number, and the calls that wait; `None` once the connection has ended.
+    calls: Mutex<Option<(u64, BTreeMap<u64, Waiting>)>>,
+}
+
+struct Waiting {
+    parts: BytesMut,
+    caller: oneshot::Sender<Result<Done, Failure>>,
+}
+
+/// The result of a call.
+pub(super) struct Done {
+    pub(super) leader: u64,
+    pub(super) position: Position,
+    pub(super) value: Bytes,
+}
+
+impl Connection {
+    pub(super) async fn open(dialer: &Dialer, address: &str) -> io::Result<(Self, Reader, Writer)> {
+        let Link { mut reader, sender, mut writer } = dialer.dial(address).await?;
+        wire::send(&sender, HELLO, &(0_u64, Ask::Hello), &[]);
+        let greeting = async {
+            tokio::select! {
+                biased;
+                frame = reader.next(FRAME_BYTES_MAX, HANDSHAKE_TIME_MAX) => frame,
+                Err(error) = writer.run() => Err(error),
+            }
+        };
+        let frame = timeout(2 * HANDSHAKE_TIME_MAX, greeting).await?.map_err(explained)?;
+        let Some((HELLO, Some((Reply::Welcome(welcome), _)))) = wire::take(&frame) else {
+            return Err(io::Error::new(ErrorKind::InvalidData, "it does not welcome clients"));
+        };
+        let calls = Mutex::new(Some((HELLO, BTreeMap::new())));
+        Ok((Self { welcome, sender, calls }, reader, writer))
+    }
+
+    /// Passes replies to their callers, and later welcomes to `learn`, until the connection ends.
+    pub(super) async fn run(
+        &self,
+        reader: Reader,
+        mut writer: Writer,
+        learn: impl Fn(&Welcome),
+    ) -> io::Error {
+        let Err(error) = tokio::select! {
+            ended = writer.run() => ended,
+            ended = self.receive(reader, learn) => ended,
+        };
+        *self.calls.lock() = None;
+        error
+    }
+
+    async fn receive(&self, mut from: Reader, learn: impl Fn(&Welcome)) -> io::Result<Infallible> {
+        loop {
+            let frame = from.next(FRAME_BYTES_MAX, SILENCE_MAX).await?;
+            let (number, reply) = wire::take(&frame).ok_or(ErrorKind::InvalidData)?;
+            // A later version may have said anything, also that the command was applied.
+            let (reply, value) =
+                reply.unwrap_or_else(|| (Reply::Failed(Failure::Unanswered), Bytes::new()));
+            let result = match reply {
+                Reply::Welcome(welcome) => {
+                    learn(&welcome);
+                    continue;
+                }
+                Reply::Part => {
+                    let mut calls = self.calls.lock();
+                    if let Some(call) = calls.as_mut().and_then(|(_, all)| all.get_mut(&number)) {
+                        call.parts.extend_from_slice(&value);
+                    }
+                    continue;
+                }
+                Reply::Done { leader, position } => Ok(Done { leader, position, value }),
+                Reply::Failed(failure) => Err(failure),
+            };
+            let Some(Waiting { mut parts, caller }) = self.forget(number) else { continue };
+            // The caller may have dropped its future.
+            drop(caller.send(result.map(|done| {
+                if parts.is_empty() {
+                    return done;
+                }
+                parts.extend_from_slice(&done.value);
+                Done { value: parts.freeze(), ..done }
+            })));
+        }
+    }
+
+    fn forget(&self, number: u64) -> Option<Waiting> {
+        self.calls.lock().as_mut()?.1.remove(&number)
+    }
+
+    /// Sends a request, and waits for its reply or the end of the connection.
+    pub(super) async fn call(&self, request: Request, value: &[u8]) -> Result<Done, Failure> {
+        let max = self.welcome.request_bytes_max.saturating_sub(HEAD_BYTES_MAX);
+        if value.len() as u64 > max {
+            return Err(Failure::TooLarge { bytes: value.len() as u64, max: Some(max) });
+        }
+        let (caller, mut reply) = oneshot::channel();
+        let number = self.calls.lock().as_mut().map(|(last, all)| {
+            *last += 1;
+            all.insert(*last, Waiting { parts: BytesMut::new(), caller });
+            *last
+        });
+        let closed = || Failure::Elsewhere("the connection has ended".to_owned());
+        let call = OpenCall(self, number.ok_or_else(closed)?);
+        tokio::select! {
+            biased;
+            () = self.sender.ready() => wire::send(&self.sender, call.1, &request, value),
+            _ = &mut reply => return Err(closed()),
+        }
+        reply.await.unwrap_or(Err(Failure::Unanswered))
+    }
+}
+
+/// Forgets a call whose future is dropped.
+struct OpenCall<'a>(&'a Connection, u64);
+
+impl Drop for OpenCall<'_> {
+    fn drop(&mut self) {
+        self.0.forget(self.1);
+    }
+}
+
+/// Names the usual causes if the other end does not greet.
+fn explained(error: io::Error) -> io::Error {
+    use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    if !matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof) {
+        return error;
+    }
+    io::Error::other(
+        "it closed the connection: it is no port for clients, has other settings of TLS, or has \
+         too many connections",
+    )
+}

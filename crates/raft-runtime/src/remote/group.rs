@@ -1,0 +1,348 @@
+//! `Remote`: the handle of a group at a client. `raft_core::ClientSession` decides what it repeats.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::{Call, CallTag, ClientSession, GroupId, Outcome, SessionError};
+use tokio::time::timeout_at;
+
+use crate::error::{ReadError, WriteError};
+use crate::feed::{Changes, FeedError, PageFuture, Position};
+use crate::handle::raft::Consistency;
+use crate::lock::Mutex;
+use crate::remote::Action;
+use crate::remote::client::{Cluster, TIMEOUT};
+use crate::remote::connection::{Connection, Done};
+use crate::remote::route::{Attempts, Route};
+use crate::remote::service::{Queries, Served, format, shape};
+use crate::remote::wire::{Ask, Failure, SessionKey};
+use crate::typed::replicated::Replicated;
+use crate::typed::replicated_database::ReplicatedDatabase;
+use crate::typed::schema::Shape;
+use crate::typed::state::TypedStateMachine;
+
+/// The handle of a group with the state `S`, from [`Client::group`](super::Client::group).
+pub type RemoteState<S> = Remote<Replicated<S>>;
+
+/// The handle of a group with the database `D`, from [`Client::database`](super::Client::database).
+pub type RemoteDatabase<D> = Remote<ReplicatedDatabase<D>>;
+
+/// A handle on a group that runs on other nodes. Cheap to clone.
+///
+/// Each call finds a node with the group, and goes on to others until its time limit, by default
+/// seven seconds. Futures can be dropped at any time; a command that was sent may still be applied.
+pub struct Remote<H> {
+    group: Arc<Group>,
+    timeout: Duration,
+    types: PhantomData<fn() -> H>,
+}
+
+/// A group without its types.
+pub(super) struct Group {
+    id: GroupId,
+    version: u32,
+    shape: fn() -> Shape,
+    route: Route,
+    session: Mutex<ClientSession<SessionKey>>,
+    /// Held while a session is opened, so that the callers of a handle share one.
+    opening: tokio::sync::Mutex<()>,
+}
+
+impl<H: Served> Remote<H> {
+    pub(super) fn new(group: Arc<Group>) -> Self {
+        Self { group, timeout: TIMEOUT, types: PhantomData }
+    }
+
+    /// The id of the group.
+    pub fn id(&self) -> GroupId {
+        self.group.id
+    }
+
+    /// A handle on the same group with another time limit for its calls.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    /// Proposes a command and waits for its answer. It takes effect at most once.
+    ///
+    /// # Errors
+    ///
+    /// [`WriteError`]; its [`outcome`](WriteError::outcome) tells whether the command was applied.
+    pub async fn propose(&self, command: H::Command) -> Result<H::Answer, WriteError> {
+        Ok(self.propose_with_position(command).await?.1)
+    }
+
+    /// Like [`propose`](Self::propose), and returns the position of the command in the feed.
+    ///
+    /// # Errors
+    ///
+    /// As [`propose`](Self::propose).
+    pub async fn propose_with_position(
+        &self,
+        command: H::Command,
+    ) -> Result<(Position, H::Answer), WriteError> {
+        let command = format::<H>().write_command(&command)?;
+        let done = self.group.propose(&command, self.timeout).await?;
+        let answer = format::<H>().read_reply(&done.value);
+        Ok((done.position, answer.map_err(|reason| WriteError::UnreadableAnswer { reason })?))
+    }
+
+    /// Asks a query, with this consistency.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError`]; the query can be retried.
+    pub async fn query(
+        &self,
+        consistency: Consistency,
+        query: H::Query,
+    ) -> Result<H::Found, ReadError> {
+        Ok(self.ask(Ask::Query(consistency.into()), query).await?.1)
+    }
+
+    /// Like a linearizable [`query`](Self::query), and returns the position of the state that has
+    /// answered it.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError`]; the query can be retried.
+    pub async fn query_with_position(
+        &self,
+        query: H::Query,
+    ) -> Result<(Position, H::Found), ReadError> {
+        self.ask(Ask::QueryAtPosition, query).await
+    }
+
+    async fn ask(&self, ask: Ask, query: H::Query) -> Result<(Position, H::Found), ReadError> {
+        let query = format::<H>().write_checked::<H::Query>(query).map_err(unreadable("query"))?;
+        let done = self.group.read(ask, &query, None, self.timeout).await?;
+        Ok((done.position, format::<H>().read_reply(&done.value).map_err(unreadable("result"))?))
+    }
+
+    /// The changes after a position. The stream goes on at another node if one fails.
+    pub fn changes(&self, after: Position) -> Changes<H::Command> {
+        let (group, timeout) = (Arc::clone(&self.group), self.timeout);
+        let route = Arc::new(group.route.fork());
+        Changes::new(after, format::<H>(), move |position| -> PageFuture {
+            let (group, route) = (Arc::clone(&group), Arc::clone(&route));
+            Box::pin(async move { group.page(&route, position, timeout).await })
+        })
+    }
+}
+
+impl<S: Queries> Remote<Replicated<S>> {
+    /// A linearizable copy of the whole state with its position, from which
+    /// [`changes`](Self::changes) keeps it up to date. A large state may need a longer time limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError`]; the call can be retried.
+    pub async fn state(&self) -> Result<(Position, S), ReadError> {
+        let own = Shape::of::<S>().0;
+        let done = self.group.read(Ask::State, &[], Some(&own), self.timeout).await?;
+        let state = TypedStateMachine::<S>::FORMAT.read(&done.value);
+        Ok((done.position, state.map_err(unreadable("state"))?))
+    }
+}
+
+fn unreadable(what: &str) -> impl FnOnce(String) -> ReadError {
+    move |reason| ReadError::Refused { reason: format!("the {what} cannot be read: {reason}") }
+}
+
+/// Ends a call in its session, also if its future is dropped.
+struct OpenCall<'a>(&'a Group, Call<SessionKey>);
+
+impl Drop for OpenCall<'_> {
+    fn drop(&mut self) {
+        self.0.session.lock().end(&self.1);
+    }
+}
+
+impl Group {
+    pub(super) fn new<H: Served>(id: GroupId, cluster: Arc<Cluster>) -> Self {
+        let (route, (session, opening)) = (Route::new(cluster), Default::default());
+        Self { id, version: H::VERSION, shape: shape::<H>, route, session, opening }
+    }
+
+    async fn propose(&self, command: &[u8], after: Duration) -> Result<Done, WriteError> {
+        let mut attempts = Attempts::new(&self.route, after);
+        let mut open = OpenCall(self, Call::default());
+        let call = &mut open.1;
+        loop {
+            let attempt = async {
+                let connection = attempts.connect().await?;
+                let sent = self.send_command(&connection, call, command);
+                timeout_at(attempts.limit(&connection), sent)
+                    .await
+                    .map_err(|_| Failure::Unanswered)?
+            };
+            let failure = match attempt.await {
+                Ok(done) => return Ok(done),
+                Err(failure @ (Failure::AnswerGone | Failure::SessionLost)) => {
+                    return Err(failure.of_write(after));
+                }
+                Err(Failure::NoSession) if !self.session.lock().expired(call) => {
+                    return Err(WriteError::Session(SessionError::Expired));
+                }
+                Err(failure) => failure,
+            };
+            // A command that may be applied goes on, because another node may have its answer.
+            let is_unknown = call.outcome() == Outcome::Unknown;
+            if !(is_unknown || failure.is_passing() || failure == Failure::NoSession) {
+                return Err(failure.of_write(after));
+            }
+            if let Err(last) = Box::pin(attempts.failed(failure)).await {
+                return Err(if is_unknown {
+                    WriteError::TimedOut { after }
+                } else {
+                    last.of_write(after)
+                });
+            }
+        }
+    }
+
+    async fn send_command(
+        &self,
+        connection: &Arc<Connection>,
+        call: &mut Call<SessionKey>,
+        command: &[u8],
+    ) -> Result<Done, Failure> {
+        self.compare(&self.route, connection, Action::Propose, None).await?;
+        let CallTag { session, serial, answered } = loop {
+            if let Some(tag) = self.session.lock().tag(call) {
+                break tag;
+            }
+            Box::pin(self.open_session(connection, call)).await?;
+        };
+        let ask = Ask::Propose { session, serial, answered, version: self.version };
+        call.sent();
+        let result = connection.call((self.id.get(), ask), command).await;
+        match &result {
+            Ok(done) => self.route.follow(done.leader, connection),
+            Err(failure) if failure.outcome() == Outcome::NotApplied => call.refused(),
+            Err(_) => {}
+        }
+        result
+    }
+
+    /// Each attempt has a new key, so that no late one can open a session that was used.
+    async fn open_session(
+        &self,
+        at: &Connection,
+        call: &mut Call<SessionKey>,
+    ) -> Result<(), Failure> {
+        let _turn = self.opening.lock().await;
+        if self.session.lock().tag(call).is_none() {
+            let mut key = SessionKey::default();
+            let no_key = |error| Failure::Refused(format!("no random numbers: {error}"));
+            getrandom::fill(&mut key).map_err(no_key)?;
+            at.call((self.id.get(), Ask::Open(key)), &[]).await?;
+            self.session.lock().opened(key);
+        }
+        Ok(())
+    }
+
+    /// Fails if this program and the node would misread each other's values.
+    async fn compare(
+        &self,
+        route: &Route,
+        connection: &Arc<Connection>,
+        action: Action,
+        state: Option<&Shape>,
+    ) -> Result<(), Failure> {
+        if state.is_none() && route.compared.lock().as_ptr() == Arc::as_ptr(connection) {
+            return Ok(());
+        }
+        let types = Box::pin(connection.call((self.id.get(), Ask::Types(action)), &[])).await?;
+        let no_types = |_| Failure::Refused("the node runs a later library".to_owned());
+        let [calls, stored]: [Shape; 2] = postcard::from_bytes(&types.value).map_err(no_types)?;
+        let of_state = || stored.difference_of_peers(state?);
+        if let Some(difference) = calls.difference_of_peers(&(self.shape)()).or_else(of_state) {
+            let difference = difference.replace("in the stored data", "at the node");
+            return Err(Failure::Refused(format!(
+                "group {} has other types: {difference}",
+                self.id
+            )));
+        }
+        *route.compared.lock() = Arc::downgrade(connection);
+        Ok(())
+    }
+
+    async fn read(
+        &self,
+        ask: Ask,
+        value: &[u8],
+        state: Option<&Shape>,
+        after: Duration,
+    ) -> Result<Done, ReadError> {
+        let mut attempts = Attempts::new(&self.route, after);
+        loop {
+            // A query may take long, so only a node that fails or is silent ends an attempt.
+            let deadline = attempts.deadline;
+            let attempt = async {
+                let connection = attempts.connect().await?;
+                self.compare(&self.route, &connection, ask.action(), state).await?;
+                let done = connection.call((self.id.get(), ask), value).await?;
+                self.route.follow(done.leader, &connection);
+                Ok(done)
+            };
+            match timeout_at(deadline, attempt).await.unwrap_or(Err(Failure::Unanswered)) {
+                Ok(done) => return Ok(done),
+                Err(failure) if failure.is_passing() => {
+                    Box::pin(attempts.failed(failure)).await.map_err(|it| it.of_read(after))?;
+                }
+                Err(failure) => return Err(failure.of_read(after)),
+            }
+        }
+    }
+
+    /// Waits for a page with the entry after a position, as long as a node says that there is none.
+    async fn page(&self, route: &Route, at: Position, after: Duration) -> Result<Bytes, FeedError> {
+        let mut attempts = Attempts::new(route, after);
+        loop {
+            let attempt = async {
+                let connection = attempts.connect().await?;
+                let asked = async {
+                    self.compare(route, &connection, Action::Follow, None).await?;
+                    connection.call((self.id.get(), Ask::Changes(at)), &[]).await
+                };
+                // The node waits for changes, perhaps for longer than the limit of this handle.
+                let limit = connection.welcome.answer_time_max.max(after);
+                tokio::time::timeout(limit, asked).await.map_err(|_| Failure::Unanswered)?
+            };
+            let result = match attempt.await {
+                Ok(done) if !done.value.is_empty() => return Ok(done.value),
+                Ok(_) => {
+                    attempts = Attempts::new(route, after);
+                    continue;
+                }
+                Err(Failure::OtherHistory) => return Err(FeedError::OtherHistory),
+                // Another node may have kept more of its log.
+                Err(it) if it.is_passing() || it == Failure::Compacted => attempts.failed(it).await,
+                Err(failure) => return Err(failure.of_read(after).into()),
+            };
+            if attempts.has_seen(&Failure::Compacted)
+                && (result.is_err() || attempts.has_tried_all())
+            {
+                return Err(FeedError::Compacted);
+            }
+            result.map_err(|failure| failure.of_read(after))?;
+        }
+    }
+}
+
+impl<H> Clone for Remote<H> {
+    fn clone(&self) -> Self {
+        Self { group: Arc::clone(&self.group), timeout: self.timeout, types: PhantomData }
+    }
+}
+
+impl<H> fmt::Debug for Remote<H> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Remote").field("group", &self.group.id).finish_non_exhaustive()
+    }
+}

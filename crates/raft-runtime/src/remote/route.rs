@@ -1,0 +1,135 @@
+//! Which node a call goes to: the last one that served its group, and after a failure the next.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::lock::Mutex;
+use crate::remote::client::{Cluster, Node, PAUSE};
+use crate::remote::connection::Connection;
+use crate::remote::wire::Failure;
+
+/// After a failure, calls stay this long with the node that serves them, although it is no leader.
+const STAY: Duration = Duration::from_secs(1);
+
+/// An error names at most this many nodes.
+const REASONS_MAX: usize = 5;
+
+pub(super) struct Route {
+    cluster: Arc<Cluster>,
+    /// The node, and when it was chosen because another had failed.
+    at: Mutex<(Arc<Node>, Option<Instant>)>,
+    /// The connection at which the types of the group were compared last.
+    pub(super) compared: Mutex<Weak<Connection>>,
+}
+
+impl Route {
+    /// Begins at a node that is connected, if there is one.
+    pub(super) fn new(cluster: Arc<Cluster>) -> Self {
+        let nodes = cluster.nodes();
+        let first = nodes.iter().find(|it| it.present().is_some()).unwrap_or(&nodes[0]);
+        Self { at: Mutex::new((Arc::clone(first), None)), cluster, compared: Mutex::default() }
+    }
+
+    /// A route that begins at the same node, and moves on by itself.
+    pub(super) fn fork(&self) -> Self {
+        let at = Mutex::new(self.at.lock().clone());
+        Self { cluster: Arc::clone(&self.cluster), at, compared: Mutex::default() }
+    }
+
+    /// Goes to the leader, so that no node has to forward commands.
+    pub(super) fn follow(&self, leader: u64, from: &Connection) {
+        let is_due = || self.at.lock().1.is_none_or(|failed| failed.elapsed() > STAY);
+        if leader != 0
+            && leader != from.welcome.node
+            && is_due()
+            && let Some(node) = self.cluster.connected(leader)
+        {
+            *self.at.lock() = (node, None);
+        }
+    }
+
+    fn leave(&self, failed: &Arc<Node>) {
+        let (nodes, mut at) = (self.cluster.nodes(), self.at.lock());
+        // Another call may have moved on already.
+        if Arc::ptr_eq(&at.0, failed) {
+            let next = nodes.iter().position(|it| Arc::ptr_eq(it, failed)).map_or(0, |it| it + 1);
+            *at = (Arc::clone(&nodes[next % nodes.len()]), Some(Instant::now()));
+        }
+    }
+}
+
+/// The attempts of one call.
+pub(super) struct Attempts<'a> {
+    route: &'a Route,
+    pub(super) deadline: Instant,
+    node: Option<Arc<Node>>,
+    /// The last failure at each address.
+    failures: BTreeMap<String, Failure>,
+    count: usize,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(route: &'a Route, timeout: Duration) -> Self {
+        let deadline = Instant::now() + timeout.min(crate::handle::raft::NO_LIMIT);
+        Self { route, deadline, node: None, failures: BTreeMap::new(), count: 0 }
+    }
+
+    /// The connection for the next attempt.
+    pub(super) async fn connect(&mut self) -> Result<Arc<Connection>, Failure> {
+        let node = self.node.insert(Arc::clone(&self.route.at.lock().0));
+        if let Some(connection) = node.present() {
+            return Ok(connection);
+        }
+        let dialled =
+            timeout_at(self.deadline, Box::pin(self.route.cluster.connection(node))).await;
+        dialled.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(Failure::Elsewhere)
+    }
+
+    /// When an attempt that begins now is given up.
+    pub(super) fn limit(&self, connection: &Connection) -> Instant {
+        let own = Instant::now().checked_add(connection.welcome.answer_time_max);
+        own.map_or(self.deadline, |own| own.min(self.deadline))
+    }
+
+    /// Whether each node has failed at least once.
+    pub(super) fn has_tried_all(&self) -> bool {
+        let nodes = self.route.cluster.nodes();
+        nodes.iter().all(|it| self.failures.contains_key(&it.address)) && self.count > nodes.len()
+    }
+
+    pub(super) fn has_seen(&self, failure: &Failure) -> bool {
+        self.failures.values().any(|it| it == failure)
+    }
+
+    /// Moves on after a failure. At the deadline it returns the failure that says most.
+    pub(super) async fn failed(&mut self, failure: Failure) -> Result<(), Failure> {
+        let is_overloaded = failure == Failure::Overloaded;
+        if let Some(node) = self.node.take() {
+            if !is_overloaded {
+                self.route.leave(&node);
+            }
+            // An attempt that the deadline has cut short says nothing of its node.
+            if self.failures.is_empty() || Instant::now() < self.deadline {
+                self.failures.insert(node.address.clone(), failure);
+            }
+        }
+        self.count += 1;
+        if is_overloaded || self.count.is_multiple_of(self.route.cluster.nodes().len()) {
+            sleep_until(self.deadline.min(Instant::now() + PAUSE)).await;
+        }
+        if Instant::now() < self.deadline { Ok(()) } else { Err(self.summary()) }
+    }
+
+    fn summary(&self) -> Failure {
+        let mut reasons = Vec::new();
+        for (address, failure) in &self.failures {
+            let Failure::Elsewhere(reason) = failure else { return failure.clone() };
+            reasons.push(format!("{address}: {reason}"));
+        }
+        reasons.truncate(REASONS_MAX);
+        Failure::Elsewhere(reasons.join("; "))
+    }
+}

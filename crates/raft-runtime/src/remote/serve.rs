@@ -1,0 +1,295 @@
+//! Answers the requests of one client. The node makes one short attempt, and the client repeats.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::{GroupId, Index, NodeId, Payload, SessionTag};
+use raft_net::link::{HANDSHAKE_TIME_MAX, Link, Reader, Sender};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use crate::feed::Position;
+use crate::handle::raft::{Consistency, Raft};
+use crate::remote::listener::{Allows, Caller, Node};
+use crate::remote::service::{At, Service};
+use crate::remote::wire::{
+    self, Ask, Failure, HEAD_BYTES_MAX, HELLO, PART_BYTES, Reply, Request, SessionKey, Welcome,
+};
+use crate::shared::input::{Proposal, panic_message};
+
+/// The bytes of unanswered requests, on a listener and on one of its connections. Each request
+/// counts with [`REQUEST_BYTES`] more, which its task takes.
+pub(super) const BYTES_MAX: usize = 256 << 20;
+const CONNECTION_BYTES_MAX: u32 = 64 << 20;
+const REQUEST_BYTES: u32 = 4 << 10;
+
+/// The values that may wait for a slow client: whole states on a listener, and the results of
+/// queries and pages of changes on a connection.
+pub(super) const STATES_MAX: usize = 4;
+const READS_MAX: usize = 32;
+
+/// A client pings twice a second, but its machine may be busy.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+pub(super) struct Server {
+    pub(super) node: Node,
+    pub(super) allows: Allows,
+    pub(super) welcome: watch::Sender<Welcome>,
+    pub(super) attempt_timeout: Duration,
+    pub(super) bytes: Arc<Semaphore>,
+    pub(super) states: Semaphore,
+}
+
+struct Connection {
+    server: Arc<Server>,
+    caller: Caller,
+    sender: Arc<Sender>,
+    reads: Semaphore,
+}
+
+impl Server {
+    /// Serves a connection until it fails. Its open requests are dropped then.
+    pub(super) async fn serve(
+        self: Arc<Self>,
+        link: Link,
+        caller: Caller,
+    ) -> io::Result<Infallible> {
+        let Link { mut reader, sender, mut writer } = link;
+        let hello = reader.next(HEAD_BYTES_MAX, HANDSHAKE_TIME_MAX);
+        let hello = timeout(HANDSHAKE_TIME_MAX, hello).await??;
+        if !matches!(wire::take::<Request>(&hello), Some((HELLO, Some(((_, Ask::Hello), _))))) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "it begins without a hello"));
+        }
+        let reads = Semaphore::new(READS_MAX);
+        let connection = Arc::new(Connection { server: self, caller, sender, reads });
+        tokio::select! {
+            biased;
+            ended = connection.welcome() => ended,
+            ended = writer.run() => ended,
+            ended = connection.receive(reader) => ended,
+        }
+    }
+}
+
+impl Connection {
+    async fn welcome(&self) -> io::Result<Infallible> {
+        let mut welcome = self.server.welcome.subscribe();
+        loop {
+            let reply = Reply::Welcome(welcome.borrow_and_update().clone());
+            wire::send(&self.sender, HELLO, &reply, &[]);
+            welcome.changed().await.map_err(io::Error::other)?;
+        }
+    }
+
+    async fn receive(self: &Arc<Self>, mut reader: Reader) -> io::Result<Infallible> {
+        let bytes_max = self.server.welcome.borrow().request_bytes_max;
+        let own_bytes = Arc::new(Semaphore::new(CONNECTION_BYTES_MAX as usize));
+        let mut calls = JoinSet::new();
+        loop {
+            let frame = reader.next(bytes_max, SILENCE_MAX).await?;
+            while calls.try_join_next().is_some() {}
+            let no_number = || io::Error::new(io::ErrorKind::InvalidData, "a call has no number");
+            let (number, request) = wire::take::<Request>(&frame).ok_or_else(no_number)?;
+            let cost = u32::try_from(frame.len()).unwrap_or(u32::MAX).saturating_add(REQUEST_BYTES);
+            let cost = cost.min(CONNECTION_BYTES_MAX);
+            let enter =
+                |bytes: &Arc<Semaphore>| Arc::clone(bytes).try_acquire_many_owned(cost).ok();
+            let failure = match (request, enter(&own_bytes).zip(enter(&self.server.bytes))) {
+                (Some((request, value)), Some(permits)) => {
+                    // The copy lets go of the read buffer, which the log would keep otherwise.
+                    let (connection, value) = (Arc::clone(self), Bytes::copy_from_slice(&value));
+                    calls.spawn(async move {
+                        connection.call(number, request, value).await;
+                        drop(permits);
+                    });
+                    continue;
+                }
+                (Some(_), None) => Failure::Overloaded,
+                (None, _) => Failure::Refused("the node does not know this request".to_owned()),
+            };
+            self.reply(number, &Reply::Failed(failure), &[]).await;
+        }
+    }
+
+    async fn reply(&self, number: u64, reply: &Reply, value: &[u8]) {
+        self.sender.ready().await;
+        wire::send(&self.sender, number, reply, value);
+    }
+
+    async fn call(&self, number: u64, (group, ask): Request, value: Bytes) {
+        let (mut turn, mut leader) = (None, None);
+        let result = {
+            let mut answer =
+                pin!(self.answer(GroupId::new(group), ask, value, &mut turn, &mut leader));
+            // Only code of the application panics here, and it runs before anything is proposed.
+            poll_fn(|context| {
+                catch_unwind(AssertUnwindSafe(|| answer.as_mut().poll(context))).unwrap_or_else(
+                    |it| {
+                        let reason = format!("the request panicked: {}", panic_message(&*it));
+                        Poll::Ready(Err(Failure::Refused(reason)))
+                    },
+                )
+            })
+            .await
+        };
+        match result {
+            Ok((position, mut value)) => {
+                while value.len() > PART_BYTES {
+                    self.reply(number, &Reply::Part, &value.split_to(PART_BYTES)).await;
+                }
+                let leader = leader.map_or(0, NodeId::get);
+                self.reply(number, &Reply::Done { leader, position }, &value).await;
+            }
+            Err(failure) => self.reply(number, &Reply::Failed(failure), &[]).await,
+        }
+    }
+
+    /// `turn` gets the permit that lasts until the value is sent.
+    async fn answer<'a>(
+        &'a self,
+        group: GroupId,
+        ask: Ask,
+        value: Bytes,
+        turn: &mut Option<SemaphorePermit<'a>>,
+        leader: &mut Option<NodeId>,
+    ) -> Result<(Position, Bytes), Failure> {
+        let service = self.admit(group, ask)?;
+        let raft = service.handle().with_timeout(self.server.attempt_timeout);
+        *leader = raft.leader();
+        let read = async || self.reads.acquire().await.ok();
+        match ask {
+            Ask::Propose { session, serial, answered, version } => {
+                let tag = SessionTag { client: self.session(session), serial, answered };
+                propose(&*service, &raft, tag, version, value).await
+            }
+            Ask::Open(key) => Box::pin(open(&raft, self.session(key))).await,
+            Ask::Query(freshness) => {
+                raft.barrier(freshness.into()).await?;
+                *turn = read().await;
+                service.query(value, At::Present).await
+            }
+            Ask::QueryAtPosition => {
+                *turn = read().await;
+                service.query(value, At::Position).await
+            }
+            Ask::State => {
+                *turn = Some(self.server.states.try_acquire().map_err(|_| Failure::Overloaded)?);
+                service.state().await
+            }
+            Ask::Changes(position) => {
+                if !Box::pin(has_changes(&raft, position)).await? {
+                    return Ok((position, Bytes::new()));
+                }
+                *turn = read().await;
+                Ok((position, Box::pin(raft.page(position)).await?))
+            }
+            Ask::Types(_) | Ask::Hello => {
+                let shapes = postcard::to_allocvec(&service.shapes()).expect("it has plain types");
+                Ok((Position::START, shapes.into()))
+            }
+        }
+    }
+
+    fn admit(&self, group: GroupId, ask: Ask) -> Result<Arc<dyn Service>, Failure> {
+        let action = ask.action();
+        if !(self.server.allows)(&self.caller, group, action) {
+            let name = self.caller.name.as_deref().unwrap_or("a caller without a name");
+            return Err(Failure::Refused(format!("{name} may not {action:?} in group {group}")));
+        }
+        let service = self.server.node.service(group).map_err(Failure::Elsewhere)?;
+        let needs_leader = match ask {
+            Ask::Query(freshness) => {
+                matches!(freshness.into(), Consistency::Linearizable | Consistency::Lease)
+            }
+            Ask::Open(_) | Ask::Propose { .. } | Ask::QueryAtPosition | Ask::State => true,
+            Ask::Hello | Ask::Types(_) | Ask::Changes(_) => false,
+        };
+        // The client does better to try another node than to wait here.
+        if needs_leader && service.handle().leader().is_none() {
+            return Err(Failure::NoLeader);
+        }
+        Ok(service)
+    }
+
+    /// The id of a session. Its highest bit sets it apart from those of members, and a caller would
+    /// have to invert the hash to name that of another.
+    fn session(&self, key: SessionKey) -> Index {
+        let name = self.caller.name.as_deref().unwrap_or_default();
+        let hash = Sha256::new().chain_update(key).chain_update(name).finalize();
+        Index::new(u64::from_le_bytes(*hash.first_chunk().expect("it has 32 bytes")) | 1 << 63)
+    }
+}
+
+/// Proposes the start of a session exactly once: a late copy could open it again after its end.
+async fn open(raft: &Raft, client: Index) -> Result<(Position, Bytes), Failure> {
+    let deadline = raft.deadline();
+    if !raft.may_name_sessions(deadline).await {
+        let reason = "not all members are known to run version 0.3 of the library";
+        return Err(Failure::Elsewhere(reason.to_owned()));
+    }
+    let payload = Payload::open_named_session(client, &raft.node.shared.session_limits);
+    let requested_at = raft.node.metrics.clock.now();
+    let propose = |ticket| Proposal { payload, ticket, requested_at, leader_term: None };
+    match raft.send_request(raft.deadline(), propose).await {
+        Ok(_) => Ok((Position::START, Bytes::new())),
+        Err(refusal) => Err(raft.refused(&refusal, 0, false).map_or(Failure::NoLeader, Into::into)),
+    }
+}
+
+async fn propose(
+    service: &dyn Service,
+    raft: &Raft,
+    tag: SessionTag,
+    version: u32,
+    command: Bytes,
+) -> Result<(Position, Bytes), Failure> {
+    if tag.serial <= tag.answered {
+        return Err(Failure::Refused("the serial of the command is answered already".to_owned()));
+    } else if tag.serial - tag.answered > raft.session_window() {
+        return Err(Failure::Overloaded);
+    }
+    service.check(&command).map_err(Failure::Unreadable)?;
+    // Both programs can read the command, so every member can that has the earlier of the two.
+    let version = version.min(raft.node.application_version);
+    if version > raft.node.shared.health.client_version.load(Ordering::Relaxed) {
+        Box::pin(require_version(raft, version)).await?;
+    }
+    let response = raft.submit(Payload::in_session(tag, command), Instant::now(), false).await?;
+    Ok((raft.position_of(&response), response.bytes))
+}
+
+/// A member that has never been seen does not count, or a dead one would stop all writes. If it
+/// returns with an earlier version, it stops at a new command until it is upgraded.
+async fn require_version(raft: &Raft, version: u32) -> Result<(), Failure> {
+    let versions = raft.application_versions().await;
+    let is_known = |node| versions.get(node).is_some_and(Option::is_some);
+    let voters = raft.membership().await.voters().clone();
+    if versions.values().flatten().any(|known| *known < version)
+        || 2 * voters.iter().filter(|node| is_known(node)).count() <= voters.len()
+    {
+        return Err(Failure::Elsewhere(format!("not all members run version {version} yet")));
+    }
+    raft.node.shared.health.client_version.fetch_max(version, Ordering::Relaxed);
+    Ok(())
+}
+
+/// Waits for an entry after a position. Fails if this node may be cut off from those that come.
+async fn has_changes(raft: &Raft, position: Position) -> Result<bool, Failure> {
+    raft.confirm(position).await?;
+    let next = raft.wait_for_effects(position.index().next());
+    if let Ok(waited) = timeout(raft.operation_timeout, next).await {
+        return Ok(waited.map(|()| true)?);
+    }
+    raft.barrier(Consistency::Linearizable).await?;
+    Ok(false)
+}
