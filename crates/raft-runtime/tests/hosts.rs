@@ -1,6 +1,7 @@
 //! Hosts that run their groups by themselves, with files.
 
 mod catalog;
+mod clients;
 mod databases;
 mod isolation;
 mod operations;

@@ -16,6 +16,7 @@ mod hooked_disk;
 mod hosts;
 mod identity;
 mod membership;
+mod remote;
 mod sessions;
 mod snapshots;
 mod stalled_disk;

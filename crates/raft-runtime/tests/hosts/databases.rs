@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use raft_runtime::database::{Database, DatabaseStateMachine, ReplicatedDatabase};
+use raft_runtime::feed::Change;
+use raft_runtime::remote::{Client, DatabaseQueries, Listener};
 use raft_runtime::{Bytes, FatalError, SessionTag, SnapshotSource};
 
 use super::*;
@@ -366,5 +368,33 @@ async fn a_database_is_copied_by_itself_if_the_snapshot_of_its_log_is_damaged() 
     let (copy, file) = (sums.0[1].discarded().unwrap().pop().unwrap(), File::default());
     copy.load(DatabaseStateMachine::new(Sum::opener(Arc::clone(&file)))).unwrap();
     assert_eq!(file.lock().unwrap().as_ref().map(|it| it.sum), Some(8));
+    sums.0.end().await;
+}
+
+impl DatabaseQueries for Sum {
+    type Query = ();
+    type Found = u64;
+    fn query(sum: u64, (): ()) -> u64 {
+        sum
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_that_is_ahead_of_its_replay_feeds_a_client_from_the_position_of_a_query() {
+    let mut sums = Sums::new().await;
+    sums.add(1).await;
+    let (position, sum) = sums.handle(2).await.read_with_position(|sum| sum).await.unwrap();
+    sums.add(2).await;
+    let image = sums.copy(2).await;
+    sums.restart_with(2, image).await;
+    let listener = Listener::new("127.0.0.1:0").with_database::<Sum>();
+    let client = Client::connect([sums.0[2].serve_clients(listener, |_, _, _| true).unwrap()]);
+    let remote = client.await.unwrap().database::<Sum>(ID).with_timeout(PATIENCE);
+    let (last, total) = remote.propose_with_position(4).await.unwrap();
+    let mut changes = remote.changes(position);
+    assert_eq!(changes.next().await.unwrap().unwrap().1, Change::Command(2));
+    assert_eq!(changes.next().await, Some(Ok((last, Change::Command(4)))));
+    let (later, found) = remote.query_with_position(()).await.unwrap();
+    assert_eq!((sum, total, found, later >= last), (1, 7, 7, true));
     sums.0.end().await;
 }

@@ -34,6 +34,7 @@ mod kv_errors;
 mod lag;
 mod leadership;
 mod leases;
+mod library_tls;
 mod locks;
 mod membership;
 mod mirror;
