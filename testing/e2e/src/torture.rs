@@ -27,7 +27,9 @@ use std::{fs, io};
 use tokio::time::Instant;
 
 use self::history::History;
-pub use self::library::{GROUPS, MANY_GROUPS, NOT_APPLIED, SEGMENTS_MAX, SPLITS};
+pub use self::library::{
+    GROUPS, MANY_GROUPS, NOT_APPLIED, Registers, SEGMENTS_MAX, SPLITS, remote_port,
+};
 use self::stage::Stage;
 
 /// What a run does.
@@ -73,6 +75,8 @@ pub struct Record {
     pub faults: Vec<Fault>,
     /// The calls that members have refused because their clients had no rights.
     pub intrusions: u64,
+    /// What remote clients and consumers of the library have seen, with the number of each.
+    pub remote: BTreeMap<&'static str, u64>,
     /// What went wrong that needs no judge: a leak, a panic, a cluster that does not heal.
     pub violations: Vec<String>,
     /// The output of each process.

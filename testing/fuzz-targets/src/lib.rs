@@ -71,9 +71,16 @@ pub const REQUESTS: Target = Target {
     seeds: || vec![("remove".to_owned(), vec![5, 3, 1, 0, 6, 1, 0, 0, 1, 3, 2])],
 };
 
+/// The requests of remote clients, with their commands.
+pub const CLIENT: Target = Target {
+    name: "client",
+    run: raft_runtime::fuzz_client_request,
+    seeds: raft_runtime::client_request_seeds,
+};
+
 /// The files of continuous backups.
 pub const ARCHIVE: Target = Target { name: "archive", run: archive::run, seeds: archive::seeds };
 
 /// Every target.
-pub const TARGETS: [Target; 9] =
-    [WAL, SNAPSHOT, WIRE, CODEC, HTTP2, ETCD, REPORT, REQUESTS, ARCHIVE];
+pub const TARGETS: [Target; 10] =
+    [WAL, SNAPSHOT, WIRE, CODEC, HTTP2, ETCD, REPORT, REQUESTS, CLIENT, ARCHIVE];

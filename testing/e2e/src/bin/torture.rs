@@ -92,6 +92,7 @@ struct Totals {
     operations: usize,
     events: usize,
     intrusions: u64,
+    remote: BTreeMap<&'static str, u64>,
 }
 
 #[tokio::main]
@@ -114,7 +115,7 @@ async fn main() -> Result<ExitCode, Failure> {
         let Some(record) = runs.join_next().await else { break };
         totals.add(&record??);
     }
-    let Totals { runs, failures, faults, operations, events, intrusions } = totals;
+    let Totals { runs, failures, faults, operations, events, intrusions, remote } = totals;
     let code = if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     if !has_faults {
         println!("torture: {runs} runs, {failures} failed");
@@ -123,6 +124,9 @@ async fn main() -> Result<ExitCode, Failure> {
     let kinds: Vec<String> =
         faults.iter().map(|(kind, count)| format!("{kind}: {count}")).collect();
     println!("{} faults; {}", faults.values().sum::<usize>(), kinds.join("; "));
+    if !remote.is_empty() {
+        println!("remote clients and feeds: {remote:?}");
+    }
     println!(
         "torture: {runs} runs with {} s of faults, {failures} failed; {operations} operations and \
          {events} watch events judged, {intrusions} calls refused for lack of rights",
@@ -243,5 +247,8 @@ impl Totals {
             self.events += history.watch_events();
         }
         self.intrusions += record.intrusions;
+        for (kind, count) in &record.remote {
+            *self.remote.entry(kind).or_default() += count;
+        }
     }
 }

@@ -8,51 +8,23 @@
 //! With `--initial-cluster-state=auto` the host runs its groups by itself; otherwise this program
 //! starts each of them.
 
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use raft_runtime::remote::Listener;
 use raft_runtime::{
     Consistency, FileOptions, FileStorage, Founding, GroupHost, GroupId, Halted, NodeId, Outcome,
-    RaftConfig, Replicated, SnapshotPolicy, State,
+    RaftConfig, Replicated, SnapshotPolicy,
 };
 use raft_server::config::Config;
-use raft_tests::torture::{GROUPS, MANY_GROUPS, NOT_APPLIED, SEGMENTS_MAX, SPLITS};
-use serde::{Deserialize, Serialize};
+use raft_tests::torture::{GROUPS, MANY_GROUPS, NOT_APPLIED, Registers, SEGMENTS_MAX, remote_port};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{MissedTickBehavior, interval};
 
 type Failure = Box<dyn Error + Send + Sync>;
-
-#[derive(Clone, Serialize, Deserialize)]
-struct Registers(BTreeMap<u64, Vec<u64>>);
-
-impl State for Registers {
-    /// A register and a value.
-    type Command = (u64, u64);
-    /// The number of its values; `None` if another group has it.
-    type Answer = Option<u64>;
-
-    fn apply(&mut self, (register, value): (u64, u64)) -> Option<u64> {
-        let values = self.0.get_mut(&register)?;
-        values.push(value);
-        Some(values.len() as u64)
-    }
-
-    fn split_group(&mut self, new: GroupId, _at: &[u8]) -> Result<Self, String> {
-        Ok(Self([self.0.remove_entry(&new.get()).ok_or("it lacks the register")?].into()))
-    }
-}
-
-impl Registers {
-    fn of(group: GroupId) -> Self {
-        let second = (group.get() < SPLITS as u64).then(|| group.get() + MANY_GROUPS as u64);
-        Self([group.get()].into_iter().chain(second).map(|it| (it, Vec::new())).collect())
-    }
-}
 
 struct Node {
     host: GroupHost,
@@ -97,6 +69,8 @@ async fn main() -> Result<(), Failure> {
         tokio::spawn(Arc::clone(&node).run_group(group));
     }
     let listener = TcpListener::bind(address(&flags.listen_client_urls[0])).await?;
+    let remote = Listener::new(format!("127.0.0.1:{}", remote_port(listener.local_addr()?.port())));
+    node.host.serve_clients(remote.with_state::<Registers>(), |_, _, _| true)?;
     loop {
         tokio::select! {
             accepted = listener.accept() => {

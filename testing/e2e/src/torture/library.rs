@@ -4,6 +4,8 @@
 //! is a store with one key, and its values in their order are the log.
 
 mod operator;
+mod registers;
+mod remote;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,6 +14,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+pub use self::registers::Registers;
+pub use self::remote::remote_port;
 use super::history::{
     End, Found, History, KeyValue, Keys, Operation, Persisted, Request, Response, StepResult,
 };
@@ -68,6 +72,7 @@ pub(super) async fn run(stage: Arc<Stage>) {
     for client in 0..CLIENTS {
         clients.spawn(Arc::clone(&hosts).use_registers(client));
     }
+    let remote = tokio::spawn(Arc::clone(&hosts).use_remotely());
     let supervised = Arc::clone(&stage);
     clients.spawn(async move { supervised.supervise().await });
     if has_operator {
@@ -81,6 +86,9 @@ pub(super) async fn run(stage: Arc<Stage>) {
     clients.join_all().await;
     for group in 0..groups {
         hosts.finish(group).await;
+    }
+    for group in remote.await.expect("the remote clients end") {
+        group.finish(&hosts).await;
     }
 }
 
