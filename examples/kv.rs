@@ -1,56 +1,50 @@
-//! A key-value store of three processes, on disk and over TCP. In three terminals:
+//! A key-value store of three processes, on disk and over TCP, and its client:
 //!
 //! ```sh
-//! cargo run --example kv 1 127.0.0.1:7101 127.0.0.1:7102 127.0.0.1:7103
-//! cargo run --example kv 2 127.0.0.1:7101 127.0.0.1:7102 127.0.0.1:7103
-//! cargo run --example kv 3 127.0.0.1:7101 127.0.0.1:7102 127.0.0.1:7103
+//! cargo run --example kv node 127.0.0.1:7201 1 127.0.0.1:710{1,2,3}   # also 7202 2, and 7203 3
+//! cargo run --example kv put 127.0.0.1:7201 color blue
+//! cargo run --example kv get 127.0.0.1:7202 color
 //! ```
-//!
-//! A line `key value` writes, a line `key` reads. Stop the leader, and continue on another node.
 #![expect(clippy::print_stdout, reason = "an example shows what it did")]
-use std::collections::BTreeMap;
+use raft_runtime::remote::{Client, Queries};
+use raft_runtime::{Consistency::Linearizable, FileStorage, GroupId, Raft, RaftConfig, State};
 
-use raft_runtime::{Consistency, FileStorage, Raft, RaftConfig, Replicated, State};
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
-
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Store(BTreeMap<String, String>);
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Store(std::collections::BTreeMap<String, String>);
 
 impl State for Store {
     type Command = (String, String);
     type Answer = Option<String>;
-
     fn apply(&mut self, (key, value): (String, String)) -> Option<String> {
         self.0.insert(key, value)
     }
 }
 
-/// Shows which node leads: stop it to see an election.
-fn leader(store: &Replicated<Store>) -> String {
-    store.raft().leader().map_or_else(String::new, |leader| format!("{leader} leads"))
+impl Queries for Store {
+    type Query = String;
+    type Found = Option<String>;
+    fn query(&self, key: String) -> Option<String> {
+        self.0.get(&key).cloned()
+    }
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut words = std::env::args().skip(1);
-    let id = words.next().ok_or("which of the addresses is this node's: 1, 2 or 3?")?.parse()?;
-    let store = Raft::builder(RaftConfig::new(id, vec![]).with_addresses((1..).zip(words)))
-        .storage(FileStorage::open(format!("kv-{id}"))?)
-        .replicate(Store::default())?;
-
-    let mut lines = BufReader::new(stdin()).lines();
-    while let Some(line) = lines.next_line().await? {
-        if let Some((key, value)) = line.split_once(' ') {
-            match store.propose((key.into(), value.into())).await {
-                Ok(before) => println!("{key}: {before:?} -> {value:?}, {}", leader(&store)),
-                Err(error) => println!("{key}: {error}"),
-            }
-        } else {
-            let value = store.read(Consistency::Linearizable, |store| store.0.get(&line).cloned());
-            println!("{line}: {:?}", value.await?);
-        }
+    let mut next = || words.next().ok_or("expected node, put or get with its arguments");
+    let (what, address) = (next()?, next()?);
+    if what == "node" {
+        let id = next()?.parse()?;
+        let node = Raft::builder(RaftConfig::new(id, vec![]).with_addresses((1..).zip(words)))
+            .storage(FileStorage::open(format!("kv-{id}"))?)
+            .replicate(Store::default())?;
+        node.serve_clients(address, |_caller, _group, _action| true)?;
+        return Ok(node.raft().stopped().await?);
     }
-    store.raft().shutdown().await;
+    let store = Client::connect([address]).await?.group::<Store>(GroupId::ZERO);
+    match what.as_str() {
+        "put" => println!("was {:?}", store.propose((next()?, next()?)).await?),
+        _ => println!("{:?}", store.query(Linearizable, next()?).await?),
+    }
     Ok(())
 }

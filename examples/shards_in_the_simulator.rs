@@ -14,8 +14,11 @@ use super::Shard;
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 /// A state with the commands and answers of a shard.
-trait Store: State<Command = (String, String), Answer = Option<String>> + std::fmt::Debug {}
-impl<S: State<Command = (String, String), Answer = Option<String>> + std::fmt::Debug> Store for S {}
+trait Store: State<Command = (String, String), Answer = Result<String, u64>> + std::fmt::Debug {}
+impl<S: State<Command = (String, String), Answer = Result<String, u64>> + std::fmt::Debug> Store
+    for S
+{
+}
 
 /// Clients that write any key to any group.
 struct Puts;
@@ -42,14 +45,14 @@ impl<S: Store> TypedModel<TypedStateMachine<S>> for Map {
     }
 
     fn apply(&self, map: &mut Self::Model, (key, value): &S::Command) -> S::Answer {
-        Some(map.insert(key.clone(), value.clone()).unwrap_or_default())
+        Ok(map.insert(key.clone(), value.clone()).unwrap_or_default())
     }
 }
 
 fn plan<S: Store + Default>() -> Plan<TypedStateMachine<S>> {
     Plan::typed(|| TypedStateMachine::new(S::default()), Puts)
         .typed_model(Map)
-        .typed_splits(|choices| *choices.pick(Site::Workload, &KEYS), Option::is_none)
+        .typed_splits(|choices| *choices.pick(Site::Workload, &KEYS), Result::is_err)
         .events(3_000)
 }
 
@@ -64,7 +67,7 @@ struct Greedy(Shard);
 
 impl State for Greedy {
     type Command = (String, String);
-    type Answer = Option<String>;
+    type Answer = Result<String, u64>;
 
     fn apply(&mut self, command: Self::Command) -> Self::Answer {
         self.0.apply(command)
@@ -79,5 +82,5 @@ impl State for Greedy {
 fn a_key_that_both_shards_serve_is_found() {
     let summary = find_failure(&Config::from_env_or(50), &plan::<Greedy>(), &|_| true);
     let (_, failure) = summary.failures.first().expect("a seed fails");
-    assert!(failure.to_string().contains("by the old group and Some("), "{failure}");
+    assert!(failure.to_string().contains("by the old group and Ok("), "{failure}");
 }

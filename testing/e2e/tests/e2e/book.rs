@@ -68,20 +68,8 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// Reads until the program prints that at least this number were sold; returns the number.
-async fn sold(branch: &mut Program, at_least: u64) -> u64 {
-    loop {
-        let line = branch.next().await.expect("it runs");
-        let sold = line.strip_prefix("sold: Ok(").and_then(|rest| rest.strip_suffix(')'));
-        if let Some(sold) = sold.and_then(|sold| sold.parse().ok()).filter(|sold| *sold >= at_least)
-        {
-            return sold;
-        }
-    }
-}
-
 /// A crate outside the workspace, which depends on `raft-runtime` and tokio alone: three processes
-/// trade, one is killed and comes back, and nothing that was sold is forgotten. Then its test in
+/// serve a client, two are killed in turn, and nothing that was sold is forgotten. Then its test in
 /// the simulator passes, and fails once the state forgets something in its snapshots.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_newcomer_follows_the_guide() {
@@ -92,10 +80,14 @@ async fn a_newcomer_follows_the_guide() {
     let lock = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../Cargo.lock");
     fs::copy(lock, dir.join("Cargo.lock")).unwrap();
     let mut code = fs::read_to_string(dir.join("src/main.rs")).unwrap();
+    let blocks = FIRST_APPLICATION.split("```").skip(1).step_by(2);
+    assert!(blocks.map(|block| block.lines().count() - 1).sum::<usize>() < 100);
     for member in 0..3 {
-        let address = format!(":700{}", member + 1);
-        assert!(code.contains(&address), "{address}");
-        code = code.replace(&address, &format!(":{}", ports.peer(member)));
+        for (first, port) in [(7001, ports.peer(member)), (8001, ports.client(member))] {
+            let address = format!(":{}\"", first + member);
+            assert!(code.contains(&address), "{address}");
+            code = code.replace(&address, &format!(":{port}\""));
+        }
     }
     fs::write(dir.join("src/main.rs"), &code).unwrap();
     let built = build(dir, false).await;
@@ -103,15 +95,15 @@ async fn a_newcomer_follows_the_guide() {
     assert!(!text(&built).contains("src/main.rs:"), "a warning: {}", text(&built));
 
     let program = dir.join("stock");
-    let start = |id: u64| Program::start(&program, &[id.to_string()], dir);
-    let mut branches = [start(1), start(2), start(3)];
-    let before = sold(&mut branches[1], 2).await;
+    let start = |what: &str, n: u64| Program::start(&program, &[what.into(), n.to_string()], dir);
+    let mut branches = [1, 2, 3].map(|id| start("serve", id));
+    assert_eq!(start("buy", 5).whole().await, ["left: Ok(5)", "sold: 0"]);
     kill(branches[0].child.id().unwrap());
     branches[0].child.wait().await.unwrap();
-    branches[0] = start(1);
-    for branch in &mut branches {
-        sold(branch, before + 1).await;
-    }
+    assert_eq!(start("sell", 2).whole().await, ["left: Ok(3)", "sold: 2"]);
+    branches[0] = start("serve", 1);
+    kill(branches[1].child.id().unwrap());
+    assert_eq!(start("sell", 4).whole().await, ["left: Err(\"only 3 left\")", "sold: 2"]);
     drop(branches);
 
     let tested = build(dir, true).await;

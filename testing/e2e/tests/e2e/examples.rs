@@ -5,8 +5,6 @@ use std::path::Path;
 
 use raft_tests::{Ports, example, http, http_with};
 use tempfile::TempDir;
-use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 
 use crate::program::{Program, interrupt, kill};
 
@@ -118,80 +116,54 @@ async fn the_http_service_answers_at_every_node() {
     assert_eq!(http(ports[1], "GET", "/nothing").await.unwrap().status, 404);
 }
 
-/// Writes `key-0`, `key-1` and so on at one node, until `wanted` are acknowledged or the node is
-/// dead. Returns the keys and the last answer.
-async fn write(node: &mut Program, key: &str, wanted: usize) -> (Vec<String>, String) {
-    let (mut keys, mut last) = (Vec::new(), String::new());
-    for number in 0.. {
-        let key = format!("{key}-{number}");
-        let Some(answer) = node.ask(&format!("{key} v")).await else { break };
-        if answer.ends_with(" leads") {
-            keys.push(key);
-            last = answer;
-        }
-        if keys.len() == wanted {
-            break;
-        }
+/// Three processes on disk and over TCP, as in the first lines of `kv.rs`: each is killed in turn
+/// and comes back, and nothing that was acknowledged is lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_store_loses_nothing_when_its_nodes_are_killed() {
+    let (dir, ports) = (TempDir::new().unwrap(), Ports::lease());
+    let peers = [0, 1, 2].map(|member| format!("127.0.0.1:{}", ports.peer(member))).join(" ");
+    let kv = |words: String| {
+        start("kv", &words.split(' ').map(Into::into).collect::<Vec<_>>(), dir.path())
+    };
+    let at = |node: usize| format!("127.0.0.1:{}", ports.client(node % 3));
+    let start_node = |node: usize| kv(format!("node {} {} {peers}", at(node), node + 1));
+    let mut nodes = [0, 1, 2].map(start_node);
+    for (node, process) in nodes.iter_mut().enumerate() {
+        assert_eq!(kv(format!("put {} key-{node} v", at(node))).whole().await, ["was None"]);
+        kill(process.child.id().unwrap());
+        process.child.wait().await.unwrap();
+        assert_eq!(
+            kv(format!("put {} key-{node} w", at(node + 1))).whole().await,
+            ["was Some(\"v\")"]
+        );
+        *process = start_node(node);
     }
-    (keys, last)
+    for node in 0..3 {
+        assert_eq!(kv(format!("get {} key-{node}", at(node))).whole().await, ["Some(\"w\")"]);
+    }
 }
 
-/// Three processes on disk and over TCP, as in the first lines of `kv.rs`: the leader is killed
-/// while all three are writing, comes back, and nothing that was acknowledged is lost.
+/// A node without any shard reads and writes the keys of two, as `shards.rs` says.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_store_loses_nothing_when_its_leader_is_killed() {
+async fn every_node_of_the_sharded_store_reaches_every_key() {
     let (dir, ports) = (TempDir::new().unwrap(), Ports::lease());
-    let addresses = [0, 1, 2].map(|member| format!("127.0.0.1:{}", ports.peer(member)));
-    let start_node = |id: usize| {
-        let arguments: Vec<String> =
-            [id.to_string()].into_iter().chain(addresses.iter().cloned()).collect();
-        start("kv", &arguments, dir.path())
-    };
-    let mut nodes = [1, 2, 3].map(|id| Some(start_node(id)));
-    let (mut acknowledged, printed) = write(nodes[0].as_mut().unwrap(), "first", 20).await;
-    let leader = [1, 2, 3].into_iter().find(|id| printed.ends_with(&format!(" n{id} leads")));
-    let leader = leader.expect("it says who leads");
-
-    let pid = nodes[leader - 1].as_ref().and_then(|node| node.child.id()).expect("it runs");
-    let (under_way, is_under_way) = oneshot::channel();
-    let mut under_way = Some(under_way);
-    let mut writers = JoinSet::new();
-    for (id, node) in (1..).zip(&mut nodes) {
-        let mut node = node.take().unwrap();
-        let under_way = under_way.take_if(|_| id == leader);
-        writers.spawn(async move {
-            let (mut keys, _) = write(&mut node, &format!("at-{id}"), 100).await;
-            let wanted = if let Some(under_way) = under_way {
-                under_way.send(()).unwrap();
-                usize::MAX
-            } else {
-                100
-            };
-            keys.extend(write(&mut node, &format!("more-at-{id}"), wanted).await.0);
-            (id, node, keys)
-        });
-    }
-    is_under_way.await.expect("the leader takes a hundred writes");
-    kill(pid);
-    let mut survivors = 0;
-    while let Some(written) = writers.join_next().await {
-        let (id, mut node, keys) = written.unwrap();
-        if id == leader {
-            node.child.wait().await.unwrap();
-            node = start_node(id);
-        } else {
-            survivors += keys.len();
-        }
-        acknowledged.extend(keys);
-        nodes[id - 1] = Some(node);
-    }
-    assert_eq!(survivors, 400, "the others went on");
-
-    for node in nodes.iter_mut().flatten() {
-        for key in &acknowledged {
-            assert_eq!(node.ask(key).await.unwrap(), format!("{key}: Some(\"v\")"));
+    let addresses = [0, 1, 2, 3].map(|member| format!("127.0.0.1:{}", ports.peer(member)));
+    let start_node =
+        |id: u64| start("shards", &[&[id.to_string()], &addresses[..]].concat(), dir.path());
+    let mut nodes = [1, 2, 3, 4].map(start_node);
+    for (node, line, answer) in [
+        (0, "create", "ok"),
+        (1, "put pear green", "was \"\""),
+        (2, "split m", "ok"),
+        (0, "drain 1", "ok; 0 shards"),
+        (0, "put pear ripe", "was \"green\""),
+        (0, "put apple red", "was \"\""),
+        (3, "get pear", "\"ripe\""),
+    ] {
+        let first = nodes[node].ask(line).await.unwrap();
+        if !first.starts_with(answer) {
+            assert!(answer.starts_with("ok"), "{line}: {first}");
+            until(&mut nodes[node], answer).await;
         }
     }
-    let different: BTreeSet<&String> = acknowledged.iter().collect();
-    assert_eq!(different.len(), acknowledged.len());
 }
