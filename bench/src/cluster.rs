@@ -11,6 +11,7 @@
 
 mod ours;
 mod processes;
+mod remote;
 mod typed;
 
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use serde_json::json;
 
 pub(crate) use self::ours::{Count, open, ours};
 pub(crate) use self::processes::Node;
+pub(crate) use self::remote::Remote;
 pub(crate) use self::typed::Typed;
 use crate::baseline::BASELINE;
 use crate::clock::now;

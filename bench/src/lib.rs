@@ -95,6 +95,8 @@ enum Command {
     Library(cluster::Durable),
     /// Compares typed commands with bytes, and a replicated SQLite with hiqlite.
     Typed(cluster::Typed),
+    /// Compares remote callers with local ones, and a group with consumers with one without.
+    Remote(cluster::Remote),
     /// Measures how cost grows with members, payloads, clients, keys and the length of the log.
     Scale(scale::Scale),
     /// Compares the log with raft-engine, raft-log and a bare loop of write and sync.
@@ -153,6 +155,7 @@ impl Cli {
             Command::Wal(wal) => wal.without_peers,
             // These do not compare with a library.
             Command::Scale(_)
+            | Command::Remote(_)
             | Command::Snapshot(_)
             | Command::Clients(_)
             | Command::Network(_)
@@ -194,6 +197,7 @@ impl Cli {
             Command::Core(core) => (core.run(peers)?, core.options.json),
             Command::Library(library) => (library.run(peers)?, library.options.json),
             Command::Typed(typed) => (typed.run(peers)?, typed.json),
+            Command::Remote(remote) => (remote.run()?, remote.json),
             Command::Scale(scale) => (scale.run()?, scale.json),
             Command::Wal(wal) => (wal.run(peers)?, wal.json),
             Command::Snapshot(snapshot) => (snapshot.run()?, snapshot.json),

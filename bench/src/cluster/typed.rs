@@ -93,12 +93,12 @@ type Open = fn(&Path) -> Result<Box<dyn Cluster>, BenchError>;
 
 /// Counts commands.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Notes<const IS_NAMED: bool> {
+pub(super) struct Notes<const IS_NAMED: bool> {
     count: u64,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-enum Command {
+pub(super) enum Command {
     Add { author: u64, tags: Vec<String>, body: String },
 }
 
@@ -114,40 +114,52 @@ impl<const IS_NAMED: bool> State for Notes<IS_NAMED> {
     }
 }
 
-struct Nodes<const IS_NAMED: bool> {
-    clients: Runtime,
+pub(super) struct Nodes<const IS_NAMED: bool> {
+    pub(super) clients: Runtime,
     /// The leader is the first.
-    nodes: Vec<Replicated<Notes<IS_NAMED>>>,
+    pub(super) nodes: Vec<Replicated<Notes<IS_NAMED>>>,
 }
 
 fn open_state<const IS_NAMED: bool>(directory: &Path) -> Result<Box<dyn Cluster>, BenchError> {
-    let (clients, network) = (Runtime::new().map_err(ours)?, Loopback::direct());
-    let mut nodes = Vec::new();
-    for id in 1..=3 {
-        let peers = (1..=3).filter(|peer| *peer != id).collect();
-        let node = Raft::builder(RaftConfig::new(id, peers))
-            .transport(network.join())
-            .storage(FileStorage::open(directory.join(id.to_string()))?);
-        nodes.push(node.replicate(Notes::<IS_NAMED>::default()).map_err(ours)?);
-    }
-    clients.block_on(nodes[0].propose(command(&[]))).map_err(ours)?;
-    let leader = nodes[0].raft().leader();
-    nodes.sort_by_key(|node| Some(node.raft().id()) != leader);
-    Ok(Box::new(Nodes { clients, nodes }))
+    Ok(Box::new(Nodes::<IS_NAMED>::open(directory)?))
 }
 
-fn command(body: &[u8]) -> Command {
+impl<const IS_NAMED: bool> Nodes<IS_NAMED> {
+    pub(super) fn open(directory: &Path) -> Result<Self, BenchError> {
+        let (clients, network) = (Runtime::new().map_err(ours)?, Loopback::direct());
+        let mut nodes = Vec::new();
+        for id in 1..=3 {
+            let peers = (1..=3).filter(|peer| *peer != id).collect();
+            let node = Raft::builder(RaftConfig::new(id, peers))
+                .transport(network.join())
+                .storage(FileStorage::open(directory.join(id.to_string()))?);
+            nodes.push(node.replicate(Notes::<IS_NAMED>::default()).map_err(ours)?);
+        }
+        clients.block_on(nodes[0].propose(command(&[]))).map_err(ours)?;
+        let leader = nodes[0].raft().leader();
+        nodes.sort_by_key(|node| Some(node.raft().id()) != leader);
+        Ok(Self { clients, nodes })
+    }
+
+    /// Runs the clients at the leader.
+    pub(super) async fn propose(&self, load: &ClientLoad) -> Result<Slice, BenchError> {
+        let (leader, command) = (self.nodes[0].clone(), command(&load.command));
+        let propose = move || {
+            let (leader, command) = (leader.clone(), command.clone());
+            async move { leader.propose(command).await.map(drop).map_err(ours) }
+        };
+        drive(load, propose).await
+    }
+}
+
+pub(super) fn command(body: &[u8]) -> Command {
     let tags = vec!["draft".to_owned(), "private".to_owned()];
     Command::Add { author: 7, tags, body: String::from_utf8_lossy(body).into_owned() }
 }
 
 impl<const IS_NAMED: bool> Cluster for Nodes<IS_NAMED> {
     fn run(&mut self, load: &ClientLoad) -> Result<Slice, BenchError> {
-        let (leader, command) = (self.nodes[0].clone(), command(&load.command));
-        self.clients.block_on(drive(load, move || {
-            let (leader, command) = (leader.clone(), command.clone());
-            async move { leader.propose(command).await.map(drop).map_err(ours) }
-        }))
+        self.clients.block_on(self.propose(load))
     }
 }
 
