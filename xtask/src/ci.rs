@@ -64,6 +64,10 @@ const CHECKS: &[Step] = &[
         environment: Some(("RUSTDOCFLAGS", "-D warnings")),
         needs: None,
     },
+    step(
+        "crates",
+        &["run", "--quiet", "--locked", "--package", "xtask", "--", "crates", "--brief"],
+    ),
     step("seeds", &["run", "--quiet", "--locked", "--package", "xtask", "--", "seeds"]),
     step(
         "torture",
@@ -94,6 +98,7 @@ const RELEASE: &[Step] = &[
     part("package", &["xtask", "package"]),
     part("runbooks", &["xtask", "runbooks"]),
     part("crates", &["xtask", "crates"]),
+    part("systems", &["xtask", "systems"]),
 ];
 
 enum Outcome {

@@ -7,7 +7,8 @@
 use std::error::Error;
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::process::Command;
 
 use crate::{cargo, sources, succeed};
 
@@ -27,67 +28,93 @@ pub(crate) const LIBRARIES: [&str; 10] = [
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The manifest of a program that uses the library, up to its dependency on it.
+/// The manifest of a program that uses the library, up to its dependencies on it.
 const USER: &str = r#"[package]
 name = "user"
 edition = "2024"
 
+[profile.dev]
+debug = false
+
 [dependencies]
 serde = { version = "1", features = ["derive"] }
-tokio = { version = "1", features = ["macros", "rt-multi-thread"] }"#;
+tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+"#;
 
-/// Packages the committed sources and builds each package from its own files.
-pub(crate) fn run(root: &Path, repository: Option<&str>) -> Result<(), Box<dyn Error>> {
-    let place = root.join("target/crates");
-    let source = place.join("source");
-    if source.exists() {
-        fs::remove_dir_all(&source)?;
+/// Packages the committed sources, and tries the packages in a new crate outside of the checkout.
+/// The argument is the URL of their repository, or `--brief`.
+pub(crate) fn run(root: &Path, argument: Option<&str>) -> Result<(), Box<dyn Error>> {
+    let (place, is_brief) = (root.join("target/crates"), argument == Some("--brief"));
+    let (source, packages) = (place.join("source"), place.join("package"));
+    for old in [&source, &packages].into_iter().filter(|it| it.exists()) {
+        fs::remove_dir_all(old)?;
     }
     sources::extract(root, "HEAD", &source)?;
     let mut package = cargo();
-    package.args(["package", "--target-dir"]).arg(&place).current_dir(&source);
+    // Cargo would build the dependencies anew for each package, and the new crate builds them once.
+    package.args(["package", "--no-verify", "--target-dir"]).arg(&place).current_dir(&source);
     for name in LIBRARIES {
         let own = format!("{name} = {{ path");
         let dependency =
             format!("{name} = {{ package = \"{}\", version = \"{VERSION}\", path", published(name));
         replace(&source.join("Cargo.toml"), &own, &dependency)?;
-        prepare(&source, name, repository)?;
+        prepare(&source, name, argument.filter(|_| !is_brief))?;
         package.args(["--package", &published(name)]);
     }
     succeed(&mut package)?;
-    try_out(root, &place.join("package"))?;
+    let user = std::env::temp_dir().join(format!("raft-user-{}", std::process::id()));
+    let result = try_out(root, &user, is_brief);
+    fs::remove_dir_all(user)?;
+    result?;
     for name in LIBRARIES {
-        println!("{}.crate", unpacked(&place.join("package"), name).display());
+        println!("{}/{}-{VERSION}.crate", packages.display(), published(name));
     }
     Ok(())
 }
 
-/// Where cargo leaves the files of a package after it was built from them.
-fn unpacked(packages: &Path, name: &str) -> PathBuf {
-    packages.join(format!("{}-{VERSION}", published(name)))
-}
-
-/// Follows the README of `raft-runtime` in a new crate outside of this repository, which names the
-/// packages as the registry will.
-fn try_out(root: &Path, packages: &Path) -> Result<(), Box<dyn Error>> {
-    let readme = fs::read_to_string(unpacked(packages, "raft-runtime").join("README.md"))?;
-    let program = readme.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next());
-    let mut manifest = format!("{USER}\nraft-runtime = \"{VERSION}\"\n\n[patch.crates-io]\n");
-    for name in ["raft-core", "raft-storage", "raft-net", "raft-runtime"] {
-        let path = unpacked(packages, name);
-        writeln!(manifest, "{} = {{ path = '{}' }}", published(name), path.display())?;
-    }
-    let user = std::env::temp_dir().join(format!("raft-user-{}", std::process::id()));
+/// Runs the README's program and a simulation: from the packages, which it names as the registry
+/// will, and from the URL of this repository. A brief run only checks the first.
+fn try_out(root: &Path, user: &Path, is_brief: bool) -> Result<(), Box<dyn Error>> {
     fs::create_dir_all(user.join("src"))?;
-    fs::write(user.join("Cargo.toml"), manifest)?;
+    let (mut dependencies, mut patches, mut doc) = (String::new(), String::new(), Vec::new());
+    for package in LIBRARIES.map(published) {
+        let folder = format!("{package}-{VERSION}");
+        let file = root.join(format!("target/crates/package/{folder}.crate"));
+        succeed(Command::new("tar").arg("-xmf").arg(file).current_dir(user))?;
+        writeln!(dependencies, "{package} = \"{VERSION}\"")?;
+        writeln!(patches, "{package} = {{ path = '{folder}' }}")?;
+        doc.push(format!("--package={package}"));
+    }
+    let readme = fs::read_to_string(root.join("target/crates/source/README.md"))?;
+    let program = readme.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next());
     fs::write(user.join("src/main.rs"), program.ok_or("the README has no program")?)?;
-    let mut run = cargo();
-    // With the profiles of the packages, so that their dependencies are not built again.
-    run.args(["run", "--config"]).arg(root.join(".cargo/config.toml"));
-    run.arg("--target-dir").arg(root.join("target/crates"));
-    let result = succeed(run.current_dir(&user));
-    fs::remove_dir_all(user)?;
-    result
+    fs::create_dir(user.join("examples"))?;
+    let simulation = "target/crates/source/examples/your_state_machine_in_the_simulator.rs";
+    fs::copy(root.join(simulation), user.join("examples/simulation.rs"))?;
+    // The versions of the lock file are those that were tested, and are downloaded already.
+    fs::copy(root.join("Cargo.lock"), user.join("Cargo.lock"))?;
+    fs::write(
+        user.join("Cargo.toml"),
+        format!("{USER}{dependencies}\n[patch.crates-io]\n{patches}"),
+    )?;
+    let in_user = |words: &[&str]| {
+        let mut command = cargo();
+        command.args(words).env("CARGO_TARGET_DIR", root.join("target/crates")).current_dir(user);
+        command
+    };
+    if is_brief {
+        return succeed(&mut in_user(&["check", "--bins", "--examples"]));
+    }
+    succeed(in_user(&["doc", "--no-deps"]).args(doc).env("RUSTDOCFLAGS", "-D warnings"))?;
+    let url = format!("{{ git = 'file://{}' }}", root.display());
+    for manifest in
+        [None, Some(format!("{USER}raft-core = {url}\nraft-runtime = {url}\nraft-sim = {url}\n"))]
+    {
+        manifest.map_or(Ok(()), |it| fs::write(user.join("Cargo.toml"), it))?;
+        succeed(&mut in_user(&["run"]))?;
+        succeed(&mut in_user(&["run", "--example=simulation", "fixed"]))?;
+    }
+    Ok(())
 }
 
 /// The name of a crate's package in the registry.
@@ -117,6 +144,10 @@ fn prepare(source: &Path, name: &str, repository: Option<&str>) -> Result<(), Bo
     for licence in ["LICENSE-APACHE", "LICENSE-MIT"] {
         fs::copy(source.join(licence), folder.join(licence))?;
     }
+    // The examples of the manual are tested in the repository, which has its pages.
+    let code = fs::read_to_string(folder.join("src/lib.rs"))?;
+    let own = code.lines().filter(|line| !line.contains("doc = include_str!(\"../../"));
+    fs::write(folder.join("src/lib.rs"), own.flat_map(|line| [line, "\n"]).collect::<String>())?;
     let readme = folder.join("README.md");
     let mut text = fs::read_to_string(&readme)?;
     writeln!(text, "\nThe package `{published}` has the library `{library}`.")?;

@@ -11,6 +11,7 @@
 //! * `picture` takes the picture of the console for the README.
 //! * `package` builds the Debian package, and `crates` the packages of the libraries.
 //! * `runbooks` runs the server manual on the Debian package.
+//! * `systems` compiles for arm64, Windows and macOS, and runs tests under emulators.
 //! * `api` compares the public API of the libraries with the released ones.
 //! * `ci` runs what CI runs, with the time each step took.
 //! * `release-check` runs the checklist of a release in the same way.
@@ -29,6 +30,7 @@ mod package;
 mod picture;
 mod seeds;
 mod sources;
+mod systems;
 mod tidy;
 mod torture;
 mod upgrade;
@@ -46,7 +48,8 @@ usage: cargo xtask COMMAND
                      the same without the two steps that .ci/run runs side by side
   release-check [PART...]
                      the checklist of a release, or these parts of it: ci, advisories, mutants,
-                     disks, torture, costly, upgrade, api, package, runbooks, crates
+                     disks, torture, costly, upgrade, api, package, runbooks, crates,
+                     systems
   seeds              simulate: fixed seeds, fresh ones, known bugs, a canary
   mutants [ID...]    put known bugs back into a copy of the sources, and find all or these
   mutants --fast     the same with those that are found soon
@@ -63,8 +66,10 @@ usage: cargo xtask COMMAND
   picture            take the picture of the console for the README, with chromium
   package            build the Debian package of raftd and raftctl
   runbooks [FLAG...] run the commands of the server manual on that package, as root
+  systems [NAME...]  compile and test for arm64, windows and macos, or for these
   api                compare the public API of the libraries with each released version
-  crates [URL]       package the committed libraries for a crate registry; URL: their repository";
+  crates [URL]       package the committed libraries for a crate registry; URL: their repository
+  crates --brief     the same as CI runs it: the packages are only checked";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -89,9 +94,12 @@ fn main() -> ExitCode {
             done("runbooks", package::runbooks(&root(), arguments).map(|()| ExitCode::SUCCESS))
         }
         ["api"] => done("api", api::run(&root()).map(|()| ExitCode::SUCCESS)),
-        ["crates"] => done("crates", crates::run(&root(), None).map(|()| ExitCode::SUCCESS)),
-        ["crates", url] => {
-            done("crates", crates::run(&root(), Some(url)).map(|()| ExitCode::SUCCESS))
+        ["crates", argument @ ..] if argument.len() < 2 => done(
+            "crates",
+            crates::run(&root(), argument.first().copied()).map(|()| ExitCode::SUCCESS),
+        ),
+        ["systems", names @ ..] => {
+            done("systems", systems::run(&root(), names).map(|()| ExitCode::SUCCESS))
         }
         ["ci"] => ci::run(&root(), ci::Tests::Run),
         ["ci", "--without-tests-and-model"] => ci::run(&root(), ci::Tests::LeaveToCaller),
