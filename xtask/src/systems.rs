@@ -56,6 +56,9 @@ pub(crate) fn run(root: &Path, names: &[&str]) -> Result<(), Box<dyn Error>> {
         let raftd = if target == WINDOWS { "" } else { "-p raftd" };
         let lint = format!("clippy --all-features {PORTABLE} {raftd} -- -D warnings");
         succeed(&mut cross(root, target, &lint))?;
+        if target == WINDOWS {
+            complete_wine(root)?;
+        }
         for tests in TESTS.iter().filter(|_| target != MAC) {
             succeed(&mut cross(
                 root,
@@ -82,6 +85,17 @@ fn require_std(target: &str) -> Result<(), Box<dyn Error>> {
     })
 }
 
+/// Rust's standard library needs a function that Wine has had only since version 8.14.
+fn complete_wine(root: &Path) -> Result<(), Box<dyn Error>> {
+    const CODE: &str = "unsigned char SystemFunction036(void *, unsigned long);
+        int ProcessPrng(void *to, unsigned long long len) { return SystemFunction036(to, len); }";
+    let folder = root.join(format!("target/systems/{WINDOWS}/debug/deps"));
+    fs::write(folder.join("random.c"), CODE)?;
+    let mut compile = Command::new("x86_64-w64-mingw32-gcc");
+    compile.args(["-shared", "-o", "bcryptprimitives.dll", "random.c", "-ladvapi32"]);
+    succeed(compile.current_dir(folder))
+}
+
 /// A command of cargo for another system.
 fn cross(root: &Path, target: &str, words: &str) -> Command {
     let (mut command, mut words) = (cargo(), words.split_whitespace());
@@ -96,6 +110,7 @@ fn cross(root: &Path, target: &str, words: &str) -> Command {
         ("RUST_TEST_THREADS", "2"),
         // Apple's headers may not be copied. Only types are checked, so no C code is needed.
         ("CC_aarch64_apple_darwin", "true"),
+        ("CXX_aarch64_apple_darwin", "true"),
         ("AR_aarch64_apple_darwin", "true"),
     ]);
     command.env("WINEPREFIX", root.join("target/systems/wine"));
