@@ -111,10 +111,11 @@ pub fn way_to_peers(clients: &Protection, peers: &Protection) -> Option<String> 
         Protection::Tls(peers) => {
             if let Protection::Tls(clients) | Protection::TlsOrPlaintext(clients) = clients
                 && peers.allowed_names.is_empty()
-                && peers.shares_ca_with(clients).unwrap_or_default()
+                && peers.may_accept_clients_of(clients).unwrap_or(true)
             {
-                let remedy = "give clients a CA of their own, or set `allowed_names` of the peers";
-                return Some(format!("peers accept the certificates of clients: {remedy}"));
+                let remedy =
+                    "give clients a root CA of their own, or set `allowed_names` of the peers";
+                return Some(format!("peers may accept the certificates of clients: {remedy}"));
             }
             peers.trust == crate::Trust::Anybody
         }
@@ -140,6 +141,9 @@ impl Dialer {
 
     /// An error of the kind `InvalidData` lasts until a setting is changed.
     pub async fn dial(&self, address: &str) -> io::Result<Link> {
+        if address.contains('/') {
+            return Err(invalid("expected HOST:PORT, not a URL"));
+        }
         let resolved = resolve(address, HANDSHAKE_TIME_MAX).await?;
         if !resolved.into_iter().all(|at| self.protection.suffices(at)) {
             return Err(invalid("it is another machine: connect with TLS or explicit plaintext"));

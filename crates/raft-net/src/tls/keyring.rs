@@ -398,12 +398,7 @@ impl Tls {
     ///
     /// [`KeyringError`], if a file cannot be read.
     pub fn shares_ca_with(&self, other: &Self) -> Result<bool, KeyringError> {
-        let trusted = |tls: &Self| {
-            let Trust::SignedBy(path) = &tls.trust else { return Ok(Vec::new()) };
-            let file = Files::read(&Self::believing(tls.trust.clone()))?.authorities;
-            items::<CertificateDer<'_>>(path, &file, "certificate")
-        };
-        let (own, others) = (trusted(self)?, trusted(other)?);
+        let (own, others) = (self.trusted()?, other.trusted()?);
         let others: Vec<_> = others.iter().filter_map(|it| parse(it)).collect();
         Ok(own.iter().filter_map(|it| parse(it)).any(|own| {
             others.iter().any(|other| {
@@ -412,5 +407,24 @@ impl Tls {
                 is_issued || other.public_key().raw == own.public_key().raw
             })
         }))
+    }
+
+    /// Whether this end may accept a certificate for `other`. That is ruled out if each CA there
+    /// leads to another root within its file, or has the same issuer as each CA of this end.
+    pub(crate) fn may_accept_clients_of(&self, other: &Self) -> Result<bool, KeyringError> {
+        let (own, others) = (self.trusted()?, other.trusted()?);
+        let [own, others] =
+            [&own, &others].map(|all| all.iter().map(|it| parse(it)).collect::<Option<Vec<_>>>());
+        let Some((own, others)) = own.zip(others) else { return Ok(true) };
+        let is_apart = others.iter().all(|other| {
+            others.iter().any(|it| it.subject() == other.issuer())
+                || own.iter().all(|it| it.issuer() == other.issuer())
+        });
+        Ok(!is_apart || self.shares_ca_with(other)?)
+    }
+
+    fn trusted(&self) -> Result<Vec<CertificateDer<'static>>, KeyringError> {
+        let Trust::SignedBy(path) = &self.trust else { return Ok(Vec::new()) };
+        items(path, &Files::read(&Self::believing(self.trust.clone()))?.authorities, "certificate")
     }
 }

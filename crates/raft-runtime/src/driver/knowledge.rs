@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
-use raft_core::{GroupId, NodeId, RaftConfig, Restored};
+use raft_core::{GroupId, Incarnation, NodeId, RaftConfig, Restored};
 use raft_storage::Storage;
 use raft_storage::operations::{Catalog, Fact};
 use tokio::sync::watch;
@@ -23,8 +23,8 @@ pub(crate) struct Knowledge {
     pub(crate) disk: OnceLock<Weak<Disk>>,
     /// The types of the groups that this process has started; empty for those without types.
     pub(crate) types: Mutex<BTreeSet<Bytes>>,
-    /// The settings of the node, once it has started.
-    pub(crate) config: OnceLock<RaftConfig>,
+    /// The settings and the disk of the node, once it has started.
+    pub(crate) node: OnceLock<(RaftConfig, Incarnation)>,
     /// Each open port for clients holds a receiver.
     pub(crate) listeners: watch::Sender<()>,
     /// A task holds the inner lock while it asks, so that a thousand groups ask once.

@@ -128,7 +128,7 @@ impl Raft {
     pub(crate) async fn confirm(&self, position: Position) -> Result<(), FeedError> {
         let place = || self.node.log.pulse.effects().place(position.0);
         // Only a replica that has all acknowledged entries can call a position foreign.
-        if place() == Placing::Unknown {
+        if place() == Placing::Unknown || self.node.allows_downgrade {
             self.catch_up().await?;
         }
         match place() {
@@ -140,6 +140,10 @@ impl Raft {
 
     /// A database may be ahead of the replay of its log, so a barrier alone is not enough.
     async fn catch_up(&self) -> Result<(), ReadError> {
+        if self.node.allows_downgrade {
+            let reason = "a node that allows a downgrade has no history, and so no positions";
+            return Err(ReadError::Refused { reason: reason.to_owned() });
+        }
         let (deadline, after) = (self.deadline(), self.operation_timeout);
         let index = self.barrier(Consistency::Linearizable).await?;
         let waited = timeout_at(deadline, self.wait_for_effects(index)).await;

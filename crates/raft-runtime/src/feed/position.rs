@@ -1,6 +1,5 @@
 //! `Position`: a place in the history of a group.
 
-use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -10,8 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The place of a command in the history of a group, the same on every node.
 ///
-/// Store it as text or with serde. Positions of different histories, such as those before and after
-/// a restore, are neither equal nor ordered.
+/// Store it as text or with serde. Positions have no order, because they may be of different
+/// histories, such as those before and after a restore. Within one feed, their indexes rise.
 #[derive(Clone, Copy, Default)]
 pub struct Position(pub(crate) LogPosition);
 
@@ -28,20 +27,14 @@ impl Position {
 
 impl PartialEq for Position {
     fn eq(&self, other: &Self) -> bool {
+        // A node that answers a repeated command may have forgotten the number of its leader.
+        let (own, its) = (self.0.nonce, other.0.nonce);
         (self.0.id, self.0.history) == (other.0.id, other.0.history)
+            && (own == its || own.min(its) == 0)
     }
 }
 
 impl Eq for Position {}
-
-impl PartialOrd for Position {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        // A log has no history before its first leader has drawn one.
-        let is_other = self.0.history.zip(other.0.history).is_some_and(|(own, its)| own != its);
-        let order = self.index().cmp(&other.index());
-        (!is_other && (order.is_ne() || self == other)).then_some(order)
-    }
-}
 
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

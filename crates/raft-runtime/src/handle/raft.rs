@@ -444,7 +444,7 @@ impl Raft {
     }
 
     /// Why this node cannot get an answer from its group, if that is known.
-    fn exclusion(&self) -> Option<String> {
+    pub(crate) fn exclusion(&self) -> Option<String> {
         // A stray member of another history must not stop a group that works.
         let excludes = |trouble: &Trouble| {
             if matches!(trouble, Trouble::TwoHistories { .. } | Trouble::OtherState { .. }) {

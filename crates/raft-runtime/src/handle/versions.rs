@@ -35,6 +35,28 @@ impl Raft {
         versions
     }
 
+    /// Whether a majority is known to run this node's version or a later one, and no member in
+    /// contact an earlier one. One that is down does not count, or it would stop all writes.
+    #[cfg(feature = "serde")]
+    pub(crate) async fn has_lowest_version(&self) -> bool {
+        let (own, membership) = (self.node.application_version, self.membership().await);
+        let announced = self.node.metrics.transport.application_versions();
+        let (network, mut known) = (self.node.metrics.network(), vec![self.id()]);
+        let is_up = |node: &&NodeId| network.peers.get(node).is_some_and(|it| it.is_connected);
+        for node in membership.members().keys().filter(is_up) {
+            let mut version = announced.get(node).copied();
+            if self.node.metrics.group.is_some() && version < Some(own) {
+                version = self.version_at(*node).await;
+            }
+            if version.is_some_and(|it| it < own) {
+                return false;
+            }
+            known.extend(version.map(|_| *node));
+        }
+        let voters = membership.voters();
+        2 * voters.iter().filter(|node| known.contains(node)).count() > voters.len()
+    }
+
     async fn version_at(&self, node: NodeId) -> Option<u32> {
         let asked = self.node.metrics.transport.request(node, encode_version_request(self.group()));
         let answer = timeout(self.node.timeouts.attempt_timeout, asked).await.ok()?.ok()?;

@@ -124,7 +124,7 @@ impl Resources {
         .map_err(system)?;
         let (disk, stages, events) = (Arc::new(disk), StageTimes::default(), Arc::default());
         registry.knowledge.disk.get_or_init(|| Arc::downgrade(&disk));
-        registry.knowledge.config.get_or_init(|| config.clone());
+        registry.knowledge.node.get_or_init(|| (config.clone(), opened.identity.peer.incarnation));
         let pages = Arc::default();
         let own =
             Self { opened, registry, transport, disk, snapshots, stages, events, pool, pages };

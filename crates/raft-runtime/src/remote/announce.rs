@@ -30,7 +30,9 @@ pub(super) async fn announce(node: &Node, own: Addresses<'_>, welcome: &watch::S
         (node.config().node_id(), node.knowledge(), JoinSet::new());
     for round in (0..ASKS_ALL).cycle() {
         let members = members(node);
+        // By the incarnation, a client notices that a stranger has got this address.
         let address = advertised(own, members.get(&me));
+        let address = address.map(|it| [&node.incarnation().to_le_bytes(), it.as_bytes()].concat());
         let news = address.and_then(|it| knowledge.catalog.lock().news_of_listener(me, it.into()));
         match (node, news) {
             (Node::Single(group), Some(news)) => group.handle().node.remember([news]).await,
@@ -40,11 +42,11 @@ pub(super) async fn announce(node: &Node, own: Addresses<'_>, welcome: &watch::S
         let facts: Vec<Fact> = knowledge.catalog.lock().listeners().collect();
         let listed = facts.into_iter().filter_map(|fact| {
             let Fact::Listener { node, address, .. } = fact else { return None };
-            members
-                .contains_key(&node)
-                .then(|| (node.get(), String::from_utf8_lossy(&address).into()))
+            let (disk, address) = address.split_first_chunk()?;
+            let address = String::from_utf8_lossy(address).into_owned();
+            members.contains_key(&node).then(|| (node.get(), u128::from_le_bytes(*disk), address))
         });
-        let nodes: Vec<(u64, String)> = listed.collect();
+        let nodes: Vec<_> = listed.collect();
         while questions.try_join_next().is_some() {}
         if let Some(raft) = node.single().filter(|_| round % ASKS_UNKNOWN == 0 || round < 3) {
             let known: BTreeSet<u64> = nodes.iter().map(|it| it.0).filter(|_| round > 0).collect();

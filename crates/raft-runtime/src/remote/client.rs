@@ -1,7 +1,7 @@
 //! `Client`: the nodes of a cluster as a program that is no member knows them.
 
 use std::any::TypeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::ErrorKind;
 use std::sync::{Arc, OnceLock, Weak};
@@ -69,6 +69,8 @@ pub(super) struct Node {
 struct NodeState {
     /// Zero if unknown.
     id: u64,
+    /// The incarnations that nodes of the cluster have named for this address.
+    expected: BTreeSet<u128>,
     is_dialling: bool,
     connection: Option<Arc<Connection>>,
     /// When the last connection or attempt has failed, and why.
@@ -196,20 +198,23 @@ impl Cluster {
     /// Adds the nodes that one has named, and drops those that it lacks and that have failed.
     fn learn(&self, welcome: &Welcome) {
         let mut nodes = self.nodes.lock();
-        let is_named = |it: &Node| welcome.nodes.iter().any(|(_, address)| *address == it.address);
+        let is_named = |it: &Node| welcome.nodes.iter().any(|(.., address)| *address == it.address);
         let is_outdated = |it: &Node| {
             let state = it.state.borrow();
-            let has_moved = welcome.nodes.iter().any(|(id, _)| *id == state.id);
+            let has_moved = welcome.nodes.iter().any(|(id, ..)| *id == state.id);
             !is_named(it) && has_moved && state.connection.is_none() && state.failure.is_some()
         };
         nodes.retain(|it| it.is_given || !is_outdated(it));
-        for (id, address) in &welcome.nodes {
+        for (id, incarnation, address) in &welcome.nodes {
             let known = nodes.iter().find(|it| it.address == *address).cloned();
             let node = known.unwrap_or_else(|| {
                 nodes.push(Node::new(address.clone(), false));
                 Arc::clone(&nodes[nodes.len() - 1])
             });
-            node.state.send_modify(|it| it.id = it.connection.as_ref().map_or(*id, |_| it.id));
+            node.state.send_modify(|it| {
+                it.id = it.connection.as_ref().map_or(*id, |_| it.id);
+                it.expected.insert(*incarnation);
+            });
         }
     }
 }
@@ -235,18 +240,18 @@ impl Node {
     ) -> std::io::Result<()> {
         let (connection, reader, writer) = Connection::open(dialer, &self.address).await?;
         let (connection, known) = (Arc::new(connection), cluster.upgrade());
-        let Welcome { cluster: id, node, .. } = connection.welcome;
+        let Welcome { cluster: id, node, incarnation, .. } = connection.welcome;
         if known.is_some_and(|it| *it.id.get_or_init(|| id) != id) {
             return Err(std::io::Error::other("it belongs to another cluster"));
+        } else if !self.is_given && !self.state.borrow().expected.contains(&incarnation) {
+            return Err(std::io::Error::other("a node that the cluster has not named is there"));
         }
         let learn =
             |welcome: &Welcome| cluster.upgrade().into_iter().for_each(|it| it.learn(welcome));
         learn(&connection.welcome);
-        let connected = Some(Arc::clone(&connection));
-        self.state.send_replace(NodeState {
-            id: node,
-            connection: connected,
-            ..NodeState::default()
+        self.state.send_modify(|it| {
+            (it.id, it.is_dialling, it.failure) = (node, false, None);
+            it.connection = Some(Arc::clone(&connection));
         });
         Err(connection.run(reader, writer, learn).await)
     }

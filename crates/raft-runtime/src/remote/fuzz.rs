@@ -50,7 +50,7 @@ pub fn client_request_seeds() -> Vec<(String, Vec<u8>)> {
     let put = || Command::Put { key: "key".into(), value: Some(vec![1, 2]) };
     let table = Command::Table([(-1, (Command::Empty(vec![(); 3]), 'ä', 0.5))].into());
     let any = Command::Any(Box::new(Untagged::List(vec![Untagged::Number(7)])));
-    let propose = Ask::Propose { session: [7; 16], serial: 2, answered: 1, version: 1 };
+    let propose = Ask::Propose { session: [7; 16], serial: 2, answered: 1 };
     let query = Ask::Query(Freshness::Bounded(std::time::Duration::from_secs(1)));
     let all = Command::All(vec![Command::Not(Box::new(put())), table]);
     let mut seeds = Vec::new();

@@ -43,7 +43,6 @@ pub struct Remote<H> {
 /// A group without its types.
 pub(super) struct Group {
     id: GroupId,
-    version: u32,
     shape: fn() -> Shape,
     route: Route,
     session: Mutex<ClientSession<SessionKey>>,
@@ -165,7 +164,7 @@ impl Drop for OpenCall<'_> {
 impl Group {
     pub(super) fn new<H: Served>(id: GroupId, cluster: Arc<Cluster>) -> Self {
         let (route, (session, opening)) = (Route::new(cluster), Default::default());
-        Self { id, version: H::VERSION, shape: shape::<H>, route, session, opening }
+        Self { id, shape: shape::<H>, route, session, opening }
     }
 
     async fn propose(&self, command: &[u8], after: Duration) -> Result<Done, WriteError> {
@@ -175,10 +174,10 @@ impl Group {
         loop {
             let attempt = async {
                 let connection = attempts.connect().await?;
-                let sent = self.send_command(&connection, call, command);
-                timeout_at(attempts.limit(&connection), sent)
-                    .await
-                    .map_err(|_| Failure::Unanswered)?
+                // The node limits its attempt, and a slow link may need long for a large command.
+                let sent =
+                    timeout_at(attempts.deadline, self.send_command(&connection, call, command));
+                sent.await.map_err(|_| Failure::Unanswered)?
             };
             let failure = match attempt.await {
                 Ok(done) => return Ok(done),
@@ -218,7 +217,7 @@ impl Group {
             }
             Box::pin(self.open_session(connection, call)).await?;
         };
-        let ask = Ask::Propose { session, serial, answered, version: self.version };
+        let ask = Ask::Propose { session, serial, answered };
         call.sent();
         let result = connection.call((self.id.get(), ask), command).await;
         match &result {

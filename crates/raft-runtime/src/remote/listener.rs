@@ -166,6 +166,7 @@ impl Node {
         let welcome = watch::Sender::new(Welcome {
             cluster: config.cluster.get(),
             node: config.node_id().get(),
+            incarnation: self.incarnation(),
             request_bytes_max: config.limits.command_bytes_max + HEAD_BYTES_MAX,
             answer_time_max: 6 * config.election_timeout_max,
             nodes: Vec::new(),
@@ -173,7 +174,7 @@ impl Node {
         let server = Arc::new(Server {
             attempt_timeout: 2 * config.election_timeout_max,
             bytes: Arc::new(Semaphore::new(BYTES_MAX)),
-            states: Semaphore::new(STATES_MAX),
+            states: Arc::new(Semaphore::new(STATES_MAX)),
             node: self,
             allows,
             welcome,
@@ -214,7 +215,11 @@ impl Node {
     }
 
     pub(super) fn config(&self) -> &RaftConfig {
-        self.knowledge().config.get().expect("the node has started")
+        &self.knowledge().node.get().expect("the node has started").0
+    }
+
+    pub(super) fn incarnation(&self) -> u128 {
+        self.knowledge().node.get().expect("the node has started").1.get()
     }
 
     fn transport(&self) -> &dyn Transport {

@@ -88,12 +88,6 @@ impl<'a> Attempts<'a> {
         dialled.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(Failure::Elsewhere)
     }
 
-    /// When an attempt that begins now is given up.
-    pub(super) fn limit(&self, connection: &Connection) -> Instant {
-        let own = Instant::now().checked_add(connection.welcome.answer_time_max);
-        own.map_or(self.deadline, |own| own.min(self.deadline))
-    }
-
     /// Whether each node has failed at least once.
     pub(super) fn has_tried_all(&self) -> bool {
         let nodes = self.route.cluster.nodes();

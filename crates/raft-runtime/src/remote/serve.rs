@@ -6,7 +6,6 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use bytes::Bytes;
 use raft_core::{GroupId, Index, NodeId, Payload, SessionTag};
 use raft_net::link::{HANDSHAKE_TIME_MAX, Link, Reader, Sender};
 use sha2::{Digest as _, Sha256};
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -38,6 +37,9 @@ const REQUEST_BYTES: u32 = 4 << 10;
 pub(super) const STATES_MAX: usize = 4;
 const READS_MAX: usize = 32;
 
+/// How long a node relies on what it has found out about the versions of its members.
+const VERSIONS_AGE_MAX: Duration = Duration::from_millis(250);
+
 /// A client pings twice a second, but its machine may be busy.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
@@ -47,14 +49,14 @@ pub(super) struct Server {
     pub(super) welcome: watch::Sender<Welcome>,
     pub(super) attempt_timeout: Duration,
     pub(super) bytes: Arc<Semaphore>,
-    pub(super) states: Semaphore,
+    pub(super) states: Arc<Semaphore>,
 }
 
 struct Connection {
     server: Arc<Server>,
     caller: Caller,
     sender: Arc<Sender>,
-    reads: Semaphore,
+    reads: Arc<Semaphore>,
 }
 
 impl Server {
@@ -70,7 +72,7 @@ impl Server {
         if !matches!(wire::take::<Request>(&hello), Some((HELLO, Some(((_, Ask::Hello), _))))) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "it begins without a hello"));
         }
-        let reads = Semaphore::new(READS_MAX);
+        let reads = Arc::new(Semaphore::new(READS_MAX));
         let connection = Arc::new(Connection { server: self, caller, sender, reads });
         tokio::select! {
             biased;
@@ -155,36 +157,47 @@ impl Connection {
     }
 
     /// `turn` gets the permit that lasts until the value is sent.
-    async fn answer<'a>(
-        &'a self,
+    async fn answer(
+        &self,
         group: GroupId,
         ask: Ask,
         value: Bytes,
-        turn: &mut Option<SemaphorePermit<'a>>,
+        turn: &mut Option<OwnedSemaphorePermit>,
         leader: &mut Option<NodeId>,
     ) -> Result<(Position, Bytes), Failure> {
         let service = self.admit(group, ask)?;
         let raft = service.handle().with_timeout(self.server.attempt_timeout);
         *leader = raft.leader();
-        let read = async || self.reads.acquire().await.ok();
+        let read = async || Arc::clone(&self.reads).acquire_owned().await.ok();
+        // A node keeps its own time limits, unless its thread hangs.
+        let (limit, hung) = (2 * raft.operation_timeout, |_| Failure::Unanswered);
         match ask {
-            Ask::Propose { session, serial, answered, version } => {
+            Ask::Propose { session, serial, answered } => {
                 let tag = SessionTag { client: self.session(session), serial, answered };
-                propose(&*service, &raft, tag, version, value).await
+                timeout(limit, propose(&*service, &raft, tag, value)).await.map_err(hung)?
             }
-            Ask::Open(key) => Box::pin(open(&raft, self.session(key))).await,
+            Ask::Open(key) => {
+                timeout(limit, Box::pin(open(&raft, self.session(key)))).await.map_err(hung)?
+            }
             Ask::Query(freshness) => {
-                raft.barrier(freshness.into()).await?;
+                timeout(limit, raft.barrier(freshness.into())).await.map_err(hung)??;
                 *turn = read().await;
-                service.query(value, At::Present).await
+                service.query(value, At::Present(raft.operation_timeout)).await
             }
             Ask::QueryAtPosition => {
+                raft.barrier(Consistency::Linearizable).await?;
                 *turn = read().await;
                 service.query(value, At::Position).await
             }
             Ask::State => {
-                *turn = Some(self.server.states.try_acquire().map_err(|_| Failure::Overloaded)?);
-                service.state().await
+                raft.barrier(Consistency::Linearizable).await?;
+                let permit = Arc::clone(&self.server.states).try_acquire_owned();
+                let permit = permit.map_err(|_| Failure::Overloaded)?;
+                // The task keeps the permit until the state is encoded, even if the client leaves.
+                let state = tokio::spawn(async move { (service.state().await, Some(permit)) });
+                let result;
+                (result, *turn) = state.await.map_err(|it| Failure::Refused(it.to_string()))?;
+                result
             }
             Ask::Changes(position) => {
                 if !Box::pin(has_changes(&raft, position)).await? {
@@ -216,7 +229,7 @@ impl Connection {
         };
         // The client does better to try another node than to wait here.
         if needs_leader && service.handle().leader().is_none() {
-            return Err(Failure::NoLeader);
+            return Err(service.handle().exclusion().map_or(Failure::NoLeader, Failure::Elsewhere));
         }
         Ok(service)
     }
@@ -250,7 +263,6 @@ async fn propose(
     service: &dyn Service,
     raft: &Raft,
     tag: SessionTag,
-    version: u32,
     command: Bytes,
 ) -> Result<(Position, Bytes), Failure> {
     if tag.serial <= tag.answered {
@@ -259,27 +271,24 @@ async fn propose(
         return Err(Failure::Overloaded);
     }
     service.check(&command).map_err(Failure::Unreadable)?;
-    // Both programs can read the command, so every member can that has the earlier of the two.
-    let version = version.min(raft.node.application_version);
-    if version > raft.node.shared.health.client_version.load(Ordering::Relaxed) {
-        Box::pin(require_version(raft, version)).await?;
+    if raft.node.application_version > 0 {
+        Box::pin(require_lowest_version(raft)).await?;
     }
     let response = raft.submit(Payload::in_session(tag, command), Instant::now(), false).await?;
     Ok((raft.position_of(&response), response.bytes))
 }
 
-/// A member that has never been seen does not count, or a dead one would stop all writes. If it
-/// returns with an earlier version, it stops at a new command until it is upgraded.
-async fn require_version(raft: &Raft, version: u32) -> Result<(), Failure> {
-    let versions = raft.application_versions().await;
-    let is_known = |node| versions.get(node).is_some_and(Option::is_some);
-    let voters = raft.membership().await.voters().clone();
-    if versions.values().flatten().any(|known| *known < version)
-        || 2 * voters.iter().filter(|node| is_known(node)).count() <= voters.len()
-    {
-        return Err(Failure::Elsewhere(format!("not all members run version {version} yet")));
+/// During an upgrade only the earliest program knows which commands all members can read, so the
+/// client has to go to a node with that.
+async fn require_lowest_version(raft: &Raft) -> Result<(), Failure> {
+    let mut until = raft.node.shared.health.has_lowest_version.lock().await;
+    if until.is_none_or(|it| it < Instant::now()) {
+        if !raft.has_lowest_version().await {
+            let version = raft.node.application_version;
+            return Err(Failure::Elsewhere(format!("not all members run version {version} yet")));
+        }
+        *until = Some(Instant::now() + VERSIONS_AGE_MAX);
     }
-    raft.node.shared.health.client_version.fetch_max(version, Ordering::Relaxed);
     Ok(())
 }
 

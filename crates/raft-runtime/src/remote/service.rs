@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -103,7 +104,8 @@ pub(super) trait Service: Send + Sync {
 
 #[derive(Clone, Copy)]
 pub(super) enum At {
-    Present,
+    /// It waits this long for a command that is being applied.
+    Present(Duration),
     Position,
 }
 
@@ -132,7 +134,10 @@ impl<S: Queries> Service for Replicated<S> {
             let query = format::<Self>().read_limited(&query).map_err(Failure::Unreadable)?;
             let look = move |state: &S| state.query(query);
             let (position, found) = match at {
-                At::Present => (Position::START, self.read(Consistency::Stale, look).await?),
+                At::Present(limit) => (
+                    Position::START,
+                    self.with_timeout(limit).read(Consistency::Stale, look).await?,
+                ),
                 At::Position => self.read_with_position(look).await?,
             };
             Ok((position, format::<Self>().write_answer(found)))
@@ -169,7 +174,10 @@ impl<D: DatabaseQueries> Service for ReplicatedDatabase<D> {
             let query = format::<Self>().read_limited(&query).map_err(Failure::Unreadable)?;
             let look = move |view| format::<Self>().write_answer(D::query(view, query));
             Ok(match at {
-                At::Present => (Position::START, self.read(Consistency::Stale, look).await?),
+                At::Present(limit) => (
+                    Position::START,
+                    self.with_timeout(limit).read(Consistency::Stale, look).await?,
+                ),
                 At::Position => self.read_with_position(look).await?,
             })
         })

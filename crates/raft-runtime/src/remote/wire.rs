@@ -43,7 +43,6 @@ pub(super) enum Ask {
         session: SessionKey,
         serial: u64,
         answered: u64,
-        version: u32,
     },
     Query(Freshness),
     /// A linearizable query, with the position of the state.
@@ -78,11 +77,12 @@ pub(super) enum Reply {
 pub(super) struct Welcome {
     pub(super) cluster: u128,
     pub(super) node: u64,
+    pub(super) incarnation: u128,
     pub(super) request_bytes_max: u64,
-    /// The node answers a call within this time, unless a query or a state takes long.
+    /// The node answers a call for changes within this time.
     pub(super) answer_time_max: Duration,
-    /// The addresses at which the nodes serve clients.
-    pub(super) nodes: Vec<(u64, String)>,
+    /// The nodes with their incarnations, and the addresses at which they serve clients.
+    pub(super) nodes: Vec<(u64, u128, String)>,
 }
 
 /// Why an attempt has failed. It has taken no effect unless [`outcome`](Self::outcome) says so.

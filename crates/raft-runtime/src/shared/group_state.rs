@@ -1,6 +1,6 @@
 //! The state that the threads of a group publish to its handles.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use raft_core::{Index, NodeId, SessionLimits, Status, Trouble};
 use tokio::sync::{Notify, watch};
@@ -46,9 +46,9 @@ pub(crate) struct Shared {
 pub(crate) struct Health {
     pub(crate) awaits_vote: AtomicBool,
     pub(crate) seems_removed: AtomicBool,
-    /// The highest version of the application whose commands remote clients may propose.
+    /// Until then, members are taken to read the commands that this node can read.
     #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only types have clients"))]
-    pub(crate) client_version: AtomicU32,
+    pub(crate) has_lowest_version: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     pub(crate) unhealthy: Mutex<Vec<NodeId>>,
     /// The last fingerprints of the state, ascending.
     pub(crate) fingerprints: Mutex<Vec<(Index, u64)>>,

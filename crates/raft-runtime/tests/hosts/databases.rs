@@ -395,6 +395,6 @@ async fn a_database_that_is_ahead_of_its_replay_feeds_a_client_from_the_position
     assert_eq!(changes.next().await.unwrap().unwrap().1, Change::Command(2));
     assert_eq!(changes.next().await, Some(Ok((last, Change::Command(4)))));
     let (later, found) = remote.query_with_position(()).await.unwrap();
-    assert_eq!((sum, total, found, later >= last), (1, 7, 7, true));
+    assert_eq!((sum, total, found, later.index() >= last.index()), (1, 7, 7, true));
     sums.0.end().await;
 }

@@ -194,21 +194,50 @@ async fn each_action_needs_its_permission_and_a_panic_fails_only_its_query() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_later_client_waits_for_the_last_member_while_an_earlier_one_goes_on() {
+async fn only_a_node_of_the_lowest_version_takes_commands_also_after_a_rollback() {
     let cluster = Cluster::empty(2);
     let new = cluster.builder(1).replicate(Numbers::<1>::default()).unwrap();
-    let old = cluster.builder(2).replicate(Numbers::<0>::default()).unwrap();
-    let client =
-        Client::connect([new.serve_clients("127.0.0.1:0", |_, _, _| true).unwrap()]).await.unwrap();
-    let later = client.group::<Numbers<1>>(GroupId::ZERO);
-    client.group::<Numbers<0>>(GroupId::ZERO).with_timeout(PATIENCE).propose(1).await.unwrap();
-    let error = later.with_timeout(Duration::from_secs(2)).propose(2).await.unwrap_err();
-    assert_ne!(error.outcome(), Outcome::Applied, "{error}");
-    old.raft().shutdown().await;
     let upgraded = cluster.builder(2).replicate(Numbers::<1>::default()).unwrap();
-    assert_eq!(later.with_timeout(PATIENCE).propose(3).await, Ok(2));
-    new.raft().shutdown().await;
+    let address = new.serve_clients("127.0.0.1:0", |_, _, _| true).unwrap();
+    let remote = Client::connect([address]).await.unwrap().group::<Numbers<0>>(GroupId::ZERO);
+    assert_eq!(remote.with_timeout(PATIENCE).propose(1).await, Ok(1));
     upgraded.raft().shutdown().await;
+    let old = cluster.builder(2).replicate(Numbers::<0>::default()).unwrap();
+    let is_refused =
+        |error: WriteError| error.to_string().contains("not all members run version 1");
+    let hasty = remote.with_timeout(Duration::from_millis(500));
+    in_time(async { while !hasty.propose(2).await.is_err_and(is_refused) {} }).await;
+    old.serve_clients("127.0.0.1:0", |_, _, _| true).unwrap();
+    remote.with_timeout(PATIENCE).propose(3).await.unwrap();
+    new.raft().shutdown().await;
+    old.raft().shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_another_cluster_at_an_address_that_was_learned_gets_no_call() {
+    let (mut cluster, other) = (Cluster::new(2), Cluster::new(1));
+    let remote = cluster.client(1).await;
+    remote.propose(1).await.unwrap();
+    let reused = cluster.nodes[&2].1.to_string();
+    cluster.stop(2).await;
+    other[1].serve_clients(reused, |_, _, _| true).unwrap();
+    cluster.stop(1).await;
+    let hasty = remote.with_timeout(Duration::from_millis(500));
+    let is_stranger = |error: ReadError| error.to_string().contains("has not named");
+    in_time(async { while !is_stranger(hasty.query(Consistency::Stale, 1).await.unwrap_err()) {} })
+        .await;
+    other.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_for_the_state_leaves_a_leader_that_is_cut_off() {
+    let cluster = Cluster::new(3);
+    cluster[1].propose(1).await.unwrap();
+    let leader = cluster.leader().await;
+    let remote = cluster.client(leader).await.with_timeout(PATIENCE / 2);
+    cluster.network.isolate(NodeId::new(leader).unwrap());
+    assert_eq!(remote.state().await.unwrap().1.0, [1]);
+    cluster.end().await;
 }
 
 #[test]

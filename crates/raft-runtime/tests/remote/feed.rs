@@ -88,7 +88,7 @@ async fn a_position_of_another_group_or_of_a_lost_future_is_of_another_history()
     let (mut cluster, other) = (Cluster::new(1), Cluster::new(1));
     let (kept, _) = cluster[1].propose_with_position(1).await.unwrap();
     let (foreign, _) = other[1].propose_with_position(1).await.unwrap();
-    assert_eq!((kept.index(), kept.partial_cmp(&foreign)), (foreign.index(), None));
+    assert!(kept.index() == foreign.index() && kept != foreign);
     let (data, copy) = (cluster.directory.path().join("1"), other.directory.path().join("copy"));
     cluster.stop(1).await;
     copy_directory(&data, &copy);
@@ -106,7 +106,7 @@ async fn a_position_of_another_group_or_of_a_lost_future_is_of_another_history()
                 assert_eq!(in_time(changes.next()).await, Some(Err(FeedError::OtherHistory)));
             }
         }
-        cluster[1].propose(number).await.unwrap();
+        assert_ne!(cluster[1].propose_with_position(number).await.unwrap().0, lost);
     }
     assert_eq!(next(&mut remote.changes(kept)).await.1, 3);
     cluster.end().await;

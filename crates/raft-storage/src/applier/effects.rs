@@ -91,6 +91,9 @@ impl Effects {
 
     /// Notes an entry that may be the first of its leader.
     pub(super) fn begin(&mut self, entry: LogPosition) {
+        // A recovered log gets its history late, and only that tells its entries from others.
+        let unnamed = |it: &&mut LogPosition| it.history.is_none() && it.id != EntryId::ZERO;
+        self.leaders.iter_mut().rev().take_while(unnamed).for_each(|it| it.history = entry.history);
         if self.position(entry.id.index) != entry {
             self.leaders.push_back(entry);
         }
@@ -137,16 +140,17 @@ impl Effects {
         LogPosition { id, nonce: if known.id == id { known.nonce } else { 0 }, ..known }
     }
 
-    /// The position of the state.
+    /// The position of the state, once its log has a history.
     pub fn last(&self) -> Option<LogPosition> {
-        self.upto.map(|index| self.position(index))
+        self.upto.map(|index| self.position(index)).filter(|it| it.history.is_some())
     }
 
     pub fn place(&self, position: LogPosition) -> Placing {
         let own = self.position(position.id.index);
         let is_same = position == own || position == LogPosition { nonce: 0, ..own };
-        let is_ours = position.history.is_none_or(|it| Some(it) == own.history);
-        if Some(position.id.index) > self.upto {
+        let is_start = position == LogPosition::default();
+        let is_ours = is_start || position.history == own.history;
+        if Some(position.id.index) > self.upto || position.history.is_none() && !is_start {
             Placing::Unknown
         } else if position.id.index < self.from && is_ours {
             Placing::Forgotten
@@ -256,6 +260,19 @@ mod tests {
         for unknown in [at(1, 11, 11), at(2, 12, 33), at(2, 21, 22), foreign] {
             assert_eq!(effects.place(unknown), Placing::Unknown, "{unknown:?}");
         }
+    }
+
+    #[test]
+    fn entries_before_a_late_history_have_no_position_until_they_get_that() {
+        let (mut effects, unnamed) =
+            (Effects::default(), LogPosition { history: None, ..at(1, 3, 0) });
+        effects.begin(unnamed.at(Index::new(1)));
+        effects.reach(Index::new(3));
+        assert_eq!((effects.last(), effects.place(unnamed)), (None, Placing::Unknown));
+        effects.begin(at(1, 4, 11));
+        effects.reach(Index::new(4));
+        assert_eq!(effects.position(Index::new(3)), at(1, 3, 0));
+        assert_eq!(effects.place(LogPosition::default()), Placing::Known);
     }
 
     #[test]

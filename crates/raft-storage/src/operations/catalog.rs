@@ -38,7 +38,8 @@ pub enum Fact {
         node: NodeId,
         is_current: bool,
     },
-    /// A node serves clients at this address. The highest generation counts.
+    /// A node serves clients at this address, which begins with its incarnation. The highest
+    /// generation counts.
     Listener {
         node: NodeId,
         generation: u64,

@@ -155,7 +155,7 @@ async fn every_node_of_the_sharded_store_reaches_every_key() {
         (0, "create", "ok"),
         (1, "put pear green", "was \"\""),
         (2, "split m", "ok"),
-        (0, "drain 1", "ok; 0 shards"),
+        (0, "drain 1", "ok"),
         (0, "put pear ripe", "was \"green\""),
         (0, "put apple red", "was \"\""),
         (3, "get pear", "\"ripe\""),

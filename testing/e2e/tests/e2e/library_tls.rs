@@ -103,12 +103,17 @@ async fn no_clients_are_served_whose_certificates_the_peers_would_accept() {
     let dir = tempfile::tempdir().unwrap();
     let root = Authority::new(dir.path(), "root", None);
     let below = Authority::new(dir.path(), "below", Some(&root));
+    let further = Authority::new(dir.path(), "further", Some(&below));
+    let beside = Authority::new(dir.path(), "beside", Some(&root));
+    let node = start("127.0.0.1:0", beside.tls("node", &beside));
+    node.serve_clients(listener(root.tls("front", &below)), |_, _, _| true).unwrap();
+    node.raft().shutdown().await;
     for names in [vec![], vec!["node".into()]] {
         let node =
             start("127.0.0.1:0", Tls { allowed_names: names.clone(), ..root.tls("node", &root) });
-        for clients in [&root, &below] {
+        for clients in [&root, &below, &further] {
             let served = node.serve_clients(listener(root.tls("front", clients)), |_, _, _| true);
-            let is_refused = served.is_err_and(|it| it.to_string().contains("a CA of their own"));
+            let is_refused = served.is_err_and(|it| it.to_string().contains("CA of their own"));
             assert_eq!(is_refused, names.is_empty());
         }
         node.raft().shutdown().await;

@@ -127,7 +127,7 @@ impl Used {
         let (last, _) = last.await;
         let (_, state) = eventually("a client gets the state", || group.state()).await;
         let caught_up = async {
-            while self.copy.changes.position() < last {
+            while self.copy.changes.position().index() < last.index() {
                 self.copy.step(hosts).await;
             }
         };
