@@ -39,6 +39,7 @@ struct Copy {
     group: RemoteState<Registers>,
     state: Registers,
     changes: Changes<(u64, u64)>,
+    has_begun_again: bool,
 }
 
 impl Hosts {
@@ -51,7 +52,12 @@ impl Hosts {
             let (hosts, group) = (Arc::clone(&self), client.group(id).with_timeout(CALL_TIME_MAX));
             groups.spawn(async move {
                 let changes = group.changes(Position::START);
-                let mut copy = Copy { group: group.clone(), state: Registers::of(id), changes };
+                let mut copy = Copy {
+                    group: group.clone(),
+                    state: Registers::of(id),
+                    changes,
+                    has_begun_again: false,
+                };
                 let follow = async {
                     while !hosts.stage.is_over() {
                         copy.step(&hosts).await;
@@ -114,7 +120,7 @@ impl Copy {
             );
         }
         (self.state, self.changes) = (state, self.group.changes(position));
-        hosts.count("copies begun again");
+        self.has_begun_again = true;
     }
 }
 
@@ -132,6 +138,12 @@ impl Used {
             }
         };
         timeout(crate::TIMEOUT, caught_up).await.expect("the consumer catches up");
+        let has_begun_again = self.copy.has_begun_again;
+        hosts.count(if has_begun_again {
+            "copies begun again"
+        } else {
+            "copies from the feed alone"
+        });
         if self.copy.state != state {
             journal.violation(format!(
                 "group {}: {:?} is no copy of {state:?}",
