@@ -21,12 +21,13 @@ mod native {
         OsString::from_vec(bytes)
     }
 
-    /// Creates or opens a file that only its owner may read.
+    /// Opens a file that only its owner may read, unless another process is writing it.
     pub(crate) fn open_private(
         options: &mut OpenOptions,
         path: &std::path::Path,
     ) -> io::Result<File> {
         let file = options.mode(0o600).open(path)?;
+        file.try_lock()?;
         // A file that an earlier run left behind may have wider permissions. The call may fail on
         // file systems without permissions, such as FAT.
         _ = file.set_permissions(Permissions::from_mode(0o600));
@@ -80,6 +81,7 @@ mod native {
     use std::ffi::OsString;
     use std::fs::{File, OpenOptions};
     use std::io;
+    use std::os::windows::fs::OpenOptionsExt as _;
     use std::process::{Command, ExitStatus};
 
     use tokio::net::TcpStream;
@@ -92,12 +94,15 @@ mod native {
         String::from_utf8_lossy(&bytes).into_owned().into()
     }
 
-    /// The file inherits the permissions of its directory.
+    const FILE_SHARE_READ_AND_DELETE: u32 = 1 | 4;
+
+    /// The file inherits the permissions of its directory. A lock would keep even this process from
+    /// reading it by its name.
     pub(crate) fn open_private(
         options: &mut OpenOptions,
         path: &std::path::Path,
     ) -> io::Result<File> {
-        options.open(path)
+        options.share_mode(FILE_SHARE_READ_AND_DELETE).open(path)
     }
 
     pub(crate) fn exit_code(status: ExitStatus) -> Option<i32> {

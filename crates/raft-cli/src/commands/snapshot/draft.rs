@@ -37,8 +37,6 @@ impl Draft {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false);
         let output = crate::system::open_private(&mut options, &part).map_err(failed)?;
-        // This fails if another process is saving the same file.
-        output.try_lock().map_err(|error| failed(error.into()))?;
         output.set_len(0).map_err(failed)?;
         Ok(Self { part, output, unsynced_bytes: 0, is_published: false })
     }
