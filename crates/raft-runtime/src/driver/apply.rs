@@ -310,7 +310,10 @@ impl Worker {
             }
             Job::Capture(capture, turn) => {
                 let source = self.applier.capture(&capture)?;
-                let effects = self.has_feed.then(|| self.applier.pulse().effects().encode());
+                // A database that is ahead takes no snapshot, so the stored effects have to stay.
+                let pulse = self.applier.pulse();
+                let known = Some(pulse.effects()).filter(|it| self.has_feed && it.last().is_some());
+                let effects = known.map(|it| it.encode());
                 let build = Build { to: self.group.clone(), capture, source, turn, effects };
                 self.snapshots.submit(snapshot_thread::Job::Build(build));
             }

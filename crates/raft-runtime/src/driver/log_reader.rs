@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
-use raft_core::{Entry, GroupId, Index};
+use raft_core::{Entry, GroupId, HistoryId, Index};
 use raft_storage::{Effect, Effects, LogPosition, Placing, Pulse, Storage};
 use tokio::time::{Instant, sleep_until};
 
@@ -134,8 +134,9 @@ fn encode(last: LogPosition, entries: &[Entry], effects: &Effects) -> Bytes {
         put_varint(&mut out, entry.id.index.get());
         let content = match effect {
             Effect::Command(command) => command,
-            Effect::Split { new, at } => {
+            Effect::Split { new, history, at } => {
                 put_varint(&mut out, new.get());
+                out.put_u128_le(history.get());
                 at
             }
         };
@@ -170,9 +171,11 @@ impl Page {
             let position = self.leader.at(Index::new(it.varint("index")?));
             let effect = match kind {
                 COMMAND => Effect::Command(it.bytes("command")?),
-                SPLIT => {
-                    Effect::Split { new: GroupId::new(it.varint("new")?), at: it.bytes("at")? }
-                }
+                SPLIT => Effect::Split {
+                    new: GroupId::new(it.varint("new")?),
+                    history: HistoryId::new(it.u128("history")?),
+                    at: it.bytes("at")?,
+                },
                 other => return Err(CodecError::Invalid("kind of a change", other.into())),
             };
             return Ok(Some((position, effect)));

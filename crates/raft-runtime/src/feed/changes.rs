@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_core::Stream;
 use raft_core::GroupId;
-use raft_storage::Effect;
+use raft_storage::{Effect, FIRST, LogPosition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -28,6 +28,8 @@ pub enum Change<C> {
         new: GroupId,
         /// Where the state was split.
         at: Bytes,
+        /// The position in the feed of the new group at which that has just the part.
+        start: Position,
     },
 }
 
@@ -131,7 +133,10 @@ impl<C: Serialize + DeserializeOwned> Changes<C> {
                         continue;
                     }
                     let change = match effect {
-                        Effect::Split { new, at } => Change::Split { new, at },
+                        Effect::Split { new, history, at } => {
+                            let start = LogPosition { id: FIRST, history: Some(history), nonce: 0 };
+                            Change::Split { new, at, start: Position(start) }
+                        }
                         Effect::Command(bytes) => {
                             let command = self.format.read_command(position.id, &bytes);
                             Change::Command(command.map_err(|it| unreadable(it.reason().into()))?)

@@ -25,7 +25,15 @@ async fn a_client_with_one_address_follows_a_group_through_a_split_and_a_move() 
     let (before, ()) = group(old).propose_with_position("head|tail".into()).await.unwrap();
     in_time(cluster[1].split(old, new, "|")).await.unwrap();
     let mut changes = group(old).changes(before);
-    assert_eq!(changes.next().await.unwrap().unwrap().1, Change::Split { new, at: "|".into() });
+    let Some(Ok((_, Change::Split { new: part, at, start }))) = changes.next().await else {
+        panic!("no split")
+    };
+    assert_eq!((part, &at[..]), (new, &b"|"[..]));
+    let (position, ()) = group(new).propose_with_position("tail".into()).await.unwrap();
+    assert_eq!(
+        group(new).changes(start).next().await,
+        Some(Ok((position, Change::Command("tail".into()))))
+    );
     assert_eq!(group(new).changes(before).next().await, Some(Err(FeedError::OtherHistory)));
     assert_eq!(group(new).changes(Position::START).next().await, Some(Err(FeedError::Compacted)));
 

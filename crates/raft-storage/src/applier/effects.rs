@@ -43,7 +43,7 @@ pub enum Placing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     Command(Bytes),
-    Split { new: GroupId, at: Bytes },
+    Split { new: GroupId, history: HistoryId, at: Bytes },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -181,7 +181,9 @@ impl Effects {
             return Some(Effect::Command(payload.bytes().clone()));
         }
         match SplitStep::decode(payload.bytes().clone()).ok()? {
-            SplitStep::Begin(split) => Some(Effect::Split { new: split.new, at: split.at }),
+            SplitStep::Begin(split) => {
+                Some(Effect::Split { new: split.new, history: split.history, at: split.at })
+            }
             SplitStep::End(_) => None,
         }
     }

@@ -100,15 +100,15 @@ impl Copy {
         let Ok(next) = timeout(CALL_TIME_MAX, self.changes.next()).await else { return };
         match next {
             Some(Ok((_, Change::Command(command)))) => drop(self.state.apply(command)),
-            Some(Ok((_, Change::Split { new, at }))) => drop(self.state.split_group(new, &at)),
+            Some(Ok((_, Change::Split { new, at, .. }))) => drop(self.state.split_group(new, &at)),
             Some(Err(FeedError::Unavailable(_))) => return,
-            Some(Err(FeedError::Compacted)) | None => return self.begin_again(hosts).await,
+            Some(Err(FeedError::Compacted)) | None => return self.begin_again().await,
             Some(Err(error)) => panic!("the feed of group {}: {error}", self.group.id()),
         }
         hosts.count("changes");
     }
 
-    async fn begin_again(&mut self, hosts: &Hosts) {
+    async fn begin_again(&mut self) {
         let Ok((position, state)) = self.group.state().await else { return };
         for (register, values) in &self.state.0 {
             let is_beginning = state.0.get(register).is_none_or(|all| all.starts_with(values));
