@@ -5,6 +5,7 @@
 
 mod changes;
 mod local;
+mod page;
 mod position;
 
 pub(crate) use self::changes::PageFuture;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use raft_core::codec::{CodecError, Reader, put_varint};
-use raft_core::{Entry, GroupId, HistoryId, Index};
+use raft_core::codec::put_varint;
+use raft_core::{Entry, GroupId, Index};
 use raft_storage::{Effect, Effects, LogPosition, Placing, Pulse, Storage};
 use tokio::time::{Instant, sleep_until};
 
@@ -27,9 +27,9 @@ const PAGES_KEPT: usize = 32;
 /// The time between two reads at the end of a log. It lets pages grow while commands come fast.
 const PACE: Duration = Duration::from_millis(10);
 
-const LEADER: u8 = 0;
-const COMMAND: u8 = 1;
-const SPLIT: u8 = 2;
+pub(crate) const LEADER: u8 = 0;
+pub(crate) const COMMAND: u8 = 1;
+pub(crate) const SPLIT: u8 = 2;
 
 /// Why there is no page.
 #[derive(Debug)]
@@ -144,42 +144,4 @@ fn encode(last: LogPosition, entries: &[Entry], effects: &Effects) -> Bytes {
         out.put_slice(&content);
     }
     out.freeze()
-}
-
-/// A page that is being read.
-#[derive(Debug)]
-pub(crate) struct Page {
-    pub(crate) last: LogPosition,
-    leader: LogPosition,
-    rest: Reader,
-}
-
-impl Page {
-    pub(crate) fn new(bytes: Bytes) -> Result<Self, CodecError> {
-        let mut rest = Reader::new(bytes);
-        Ok(Self { last: LogPosition::take(&mut rest)?, leader: LogPosition::default(), rest })
-    }
-
-    pub(crate) fn next(&mut self) -> Result<Option<(LogPosition, Effect)>, CodecError> {
-        let it = &mut self.rest;
-        while it.remaining() > 0 {
-            let kind = it.byte("kind")?;
-            if kind == LEADER {
-                self.leader = LogPosition::take(it)?;
-                continue;
-            }
-            let position = self.leader.at(Index::new(it.varint("index")?));
-            let effect = match kind {
-                COMMAND => Effect::Command(it.bytes("command")?),
-                SPLIT => Effect::Split {
-                    new: GroupId::new(it.varint("new")?),
-                    history: HistoryId::new(it.u128("history")?),
-                    at: it.bytes("at")?,
-                },
-                other => return Err(CodecError::Invalid("kind of a change", other.into())),
-            };
-            return Ok(Some((position, effect)));
-        }
-        Ok(None)
-    }
 }

@@ -8,13 +8,12 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_core::Stream;
 use raft_core::GroupId;
-use raft_storage::{Effect, FIRST, LogPosition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::driver::log_reader::Page;
 use crate::error::ReadError;
 use crate::feed::Position;
+use crate::feed::page::Page;
 use crate::typed::encoding::Format;
 
 /// What has changed the state of a group.
@@ -133,12 +132,9 @@ impl<C: Serialize + DeserializeOwned> Changes<C> {
                         continue;
                     }
                     let change = match effect {
-                        Effect::Split { new, history, at } => {
-                            let start = LogPosition { id: FIRST, history: Some(history), nonce: 0 };
-                            Change::Split { new, at, start: Position(start) }
-                        }
-                        Effect::Command(bytes) => {
-                            let command = self.format.read_command(position.id, &bytes);
+                        Change::Split { new, at, start } => Change::Split { new, at, start },
+                        Change::Command(bytes) => {
+                            let command = self.format.read_command(position.id, bytes);
                             Change::Command(command.map_err(|it| unreadable(it.reason().into()))?)
                         }
                     };
