@@ -307,7 +307,10 @@ impl Group {
                 let connection = attempts.connect().await?;
                 let asked = async {
                     self.compare(route, &connection, Action::Follow, None).await?;
-                    connection.call((self.id.get(), Ask::Changes(at)), &[]).await
+                    let done = connection.call((self.id.get(), Ask::Changes(at)), &[]).await?;
+                    // Any member has the feed, so it need not burden the leader.
+                    route.follow(0, &connection);
+                    Ok(done)
                 };
                 // The node waits for changes, perhaps for longer than the limit of this handle.
                 let limit = connection.welcome.answer_time_max.max(after);

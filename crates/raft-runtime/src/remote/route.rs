@@ -1,6 +1,7 @@
 //! Which node a call goes to: the last one that served its group, and after a failure the next.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,6 +15,9 @@ use crate::remote::wire::Failure;
 /// After a failure, calls stay this long with the node that serves them, although it is no leader.
 const STAY: Duration = Duration::from_secs(1);
 
+/// A caller that gives up after this time, in which its group got no answer, blames the node.
+const PATIENCE: Duration = Duration::from_millis(250);
+
 /// An error names at most this many nodes.
 const REASONS_MAX: usize = 5;
 
@@ -21,6 +25,7 @@ pub(super) struct Route {
     cluster: Arc<Cluster>,
     /// The node, and when it was chosen because another had failed.
     at: Mutex<(Arc<Node>, Option<Instant>)>,
+    answers: AtomicU64,
     /// The connection at which the types of the group were compared last.
     pub(super) compared: Mutex<Weak<Connection>>,
 }
@@ -30,17 +35,21 @@ impl Route {
     pub(super) fn new(cluster: Arc<Cluster>) -> Self {
         let nodes = cluster.nodes();
         let first = nodes.iter().find(|it| it.present().is_some()).unwrap_or(&nodes[0]);
-        Self { at: Mutex::new((Arc::clone(first), None)), cluster, compared: Mutex::default() }
+        Self::at(cluster, (Arc::clone(first), None))
+    }
+
+    fn at(cluster: Arc<Cluster>, at: (Arc<Node>, Option<Instant>)) -> Self {
+        Self { cluster, at: Mutex::new(at), answers: AtomicU64::new(0), compared: Mutex::default() }
     }
 
     /// A route that begins at the same node, and moves on by itself.
     pub(super) fn fork(&self) -> Self {
-        let at = Mutex::new(self.at.lock().clone());
-        Self { cluster: Arc::clone(&self.cluster), at, compared: Mutex::default() }
+        Self::at(Arc::clone(&self.cluster), self.at.lock().clone())
     }
 
-    /// Goes to the leader, so that no node has to forward commands.
+    /// Notes an answer, and goes to the leader, so that no node has to forward commands.
     pub(super) fn follow(&self, leader: u64, from: &Connection) {
+        self.answers.fetch_add(1, Ordering::Relaxed);
         let is_due = || self.at.lock().1.is_none_or(|failed| failed.elapsed() > STAY);
         if leader != 0
             && leader != from.welcome.node
@@ -69,12 +78,27 @@ pub(super) struct Attempts<'a> {
     /// The last failure at each address.
     failures: BTreeMap<String, Failure>,
     count: usize,
+    /// When the call began, and the answers of its route by then.
+    began: (Instant, u64),
+}
+
+/// A caller with a short timeout of its own never sees the failure of a node that is stuck.
+impl Drop for Attempts<'_> {
+    fn drop(&mut self) {
+        if let Some(node) = &self.node
+            && self.route.answers.load(Ordering::Relaxed) == self.began.1
+            && self.began.0.elapsed() > PATIENCE
+        {
+            self.route.leave(node);
+        }
+    }
 }
 
 impl<'a> Attempts<'a> {
     pub(super) fn new(route: &'a Route, timeout: Duration) -> Self {
-        let deadline = Instant::now() + timeout.min(crate::handle::raft::NO_LIMIT);
-        Self { route, deadline, node: None, failures: BTreeMap::new(), count: 0 }
+        let began = (Instant::now(), route.answers.load(Ordering::Relaxed));
+        let deadline = began.0 + timeout.min(crate::handle::raft::NO_LIMIT);
+        Self { route, deadline, node: None, failures: BTreeMap::new(), count: 0, began }
     }
 
     /// The connection for the next attempt.

@@ -1,5 +1,6 @@
 //! Answers the requests of one client. The node makes one short attempt, and the client repeats.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::feed::Position;
 use crate::handle::raft::{Consistency, Raft};
+use crate::lock::Mutex;
 use crate::remote::listener::{Allows, Caller, Node};
 use crate::remote::service::{At, Service};
 use crate::remote::wire::{
@@ -33,9 +35,10 @@ const CONNECTION_BYTES_MAX: u32 = 64 << 20;
 const REQUEST_BYTES: u32 = 4 << 10;
 
 /// The values that may wait for a slow client: whole states on a listener, and the results of
-/// queries and pages of changes on a connection.
+/// queries and pages of changes on a connection. A group that hangs takes only its share of these.
 pub(super) const STATES_MAX: usize = 4;
-const READS_MAX: usize = 32;
+const READS_MAX: usize = 64;
+const GROUP_READS_MAX: usize = 8;
 
 /// How long a node relies on what it has found out about the versions of its members.
 const VERSIONS_AGE_MAX: Duration = Duration::from_millis(250);
@@ -57,7 +60,11 @@ struct Connection {
     caller: Caller,
     sender: Arc<Sender>,
     reads: Arc<Semaphore>,
+    group_reads: Mutex<BTreeMap<GroupId, Arc<Semaphore>>>,
 }
+
+/// The permits that last until a value is sent.
+type Turn = [Option<OwnedSemaphorePermit>; 2];
 
 impl Server {
     /// Serves a connection until it fails. Its open requests are dropped then.
@@ -73,7 +80,13 @@ impl Server {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "it begins without a hello"));
         }
         let reads = Arc::new(Semaphore::new(READS_MAX));
-        let connection = Arc::new(Connection { server: self, caller, sender, reads });
+        let connection = Arc::new(Connection {
+            server: self,
+            caller,
+            sender,
+            reads,
+            group_reads: Mutex::default(),
+        });
         tokio::select! {
             biased;
             ended = connection.welcome() => ended,
@@ -129,7 +142,7 @@ impl Connection {
     }
 
     async fn call(&self, number: u64, (group, ask): Request, value: Bytes) {
-        let (mut turn, mut leader) = (None, None);
+        let (mut turn, mut leader) = (Turn::default(), None);
         let result = {
             let mut answer =
                 pin!(self.answer(GroupId::new(group), ask, value, &mut turn, &mut leader));
@@ -152,23 +165,21 @@ impl Connection {
                 let leader = leader.map_or(0, NodeId::get);
                 self.reply(number, &Reply::Done { leader, position }, &value).await;
             }
-            Err(failure) => self.reply(number, &Reply::Failed(failure), &[]).await,
+            Err(failure) => self.reply(number, &Reply::Failed(failure.shortened()), &[]).await,
         }
     }
 
-    /// `turn` gets the permit that lasts until the value is sent.
     async fn answer(
         &self,
         group: GroupId,
         ask: Ask,
         value: Bytes,
-        turn: &mut Option<OwnedSemaphorePermit>,
+        turn: &mut Turn,
         leader: &mut Option<NodeId>,
     ) -> Result<(Position, Bytes), Failure> {
         let service = self.admit(group, ask)?;
         let raft = service.handle().with_timeout(self.server.attempt_timeout);
         *leader = raft.leader();
-        let read = async || Arc::clone(&self.reads).acquire_owned().await.ok();
         // A node keeps its own time limits, unless its thread hangs.
         let (limit, hung) = (2 * raft.operation_timeout, |_| Failure::Unanswered);
         match ask {
@@ -181,12 +192,12 @@ impl Connection {
             }
             Ask::Query(freshness) => {
                 timeout(limit, raft.barrier(freshness.into())).await.map_err(hung)??;
-                *turn = read().await;
+                *turn = self.turn(group).await?;
                 service.query(value, At::Present(raft.operation_timeout)).await
             }
             Ask::QueryAtPosition => {
                 raft.barrier(Consistency::Linearizable).await?;
-                *turn = read().await;
+                *turn = self.turn(group).await?;
                 service.query(value, At::Position).await
             }
             Ask::State => {
@@ -196,14 +207,14 @@ impl Connection {
                 // The task keeps the permit until the state is encoded, even if the client leaves.
                 let state = tokio::spawn(async move { (service.state().await, Some(permit)) });
                 let result;
-                (result, *turn) = state.await.map_err(|it| Failure::Refused(it.to_string()))?;
+                (result, turn[0]) = state.await.map_err(|it| Failure::Refused(it.to_string()))?;
                 result
             }
             Ask::Changes(position) => {
                 if !Box::pin(has_changes(&raft, position)).await? {
                     return Ok((position, Bytes::new()));
                 }
-                *turn = read().await;
+                *turn = self.turn(group).await?;
                 Ok((position, Box::pin(raft.page(position)).await?))
             }
             Ask::Types(_) | Ask::Hello => {
@@ -211,6 +222,15 @@ impl Connection {
                 Ok((Position::START, shapes.into()))
             }
         }
+    }
+
+    async fn turn(&self, group: GroupId) -> Result<Turn, Failure> {
+        let new = || Arc::new(Semaphore::new(GROUP_READS_MAX));
+        let own = Arc::clone(self.group_reads.lock().entry(group).or_insert_with(new));
+        let both = async {
+            [own.acquire_owned().await.ok(), Arc::clone(&self.reads).acquire_owned().await.ok()]
+        };
+        timeout(self.server.attempt_timeout, both).await.map_err(|_| Failure::Unanswered)
     }
 
     fn admit(&self, group: GroupId, ask: Ask) -> Result<Arc<dyn Service>, Failure> {

@@ -18,8 +18,11 @@ use crate::feed::{FeedError, Position};
 use crate::handle::raft::Consistency;
 use crate::remote::Action;
 
-/// A longer reply is sent in parts of this size, between those of other calls.
-pub(super) const PART_BYTES: usize = 256 << 10;
+/// A longer reply is sent in parts of this size, between those of other calls. A page fits in one.
+pub(super) const PART_BYTES: usize = 512 << 10;
+
+/// A reason may quote a whole command, so it is cut to this length.
+const REASON_BYTES_MAX: usize = 2 << 10;
 
 /// Enough for the number and the head of a request.
 pub(super) const HEAD_BYTES_MAX: u64 = 1 << 10;
@@ -136,7 +139,22 @@ impl Failure {
 
     /// Whether the same call may succeed soon.
     pub(super) const fn is_passing(&self) -> bool {
-        matches!(self, Self::Elsewhere(_) | Self::NoLeader | Self::Overloaded | Self::Unanswered)
+        matches!(
+            self,
+            Self::Elsewhere(_)
+                | Self::NoLeader
+                | Self::Overloaded
+                | Self::Unanswered
+                | Self::Database(_)
+        )
+    }
+
+    pub(super) fn shortened(mut self) -> Self {
+        if let Self::Refused(reason) | Self::Unreadable(reason) | Self::Database(reason) = &mut self
+        {
+            reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        }
+        self
     }
 
     /// The error of a command whose earlier attempts were refused, after this time.

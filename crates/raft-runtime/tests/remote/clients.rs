@@ -240,6 +240,26 @@ async fn a_call_for_the_state_leaves_a_leader_that_is_cut_off() {
     cluster.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_caller_that_drops_its_calls_early_gets_away_from_a_node_whose_state_is_stuck() {
+    let cluster = Cluster::new(3);
+    cluster[1].propose(1).await.unwrap();
+    let (follower, (release, held)) =
+        (cluster.leader().await % 3 + 1, std::sync::mpsc::channel::<()>());
+    let remote = cluster.client(follower).await;
+    let (stuck, (begun, has_begun)) = (cluster[follower].clone(), tokio::sync::oneshot::channel());
+    let hang = move |_| {
+        _ = begun.send(());
+        _ = held.recv();
+    };
+    tokio::spawn(async move { stuck.raft().inspect(Consistency::Stale, hang).await });
+    has_begun.await.unwrap();
+    let hasty = || tokio::time::timeout(Duration::from_millis(400), remote.propose(2));
+    in_time(async { while hasty().await.is_err() {} }).await;
+    drop(release);
+    cluster.end().await;
+}
+
 #[test]
 fn a_program_without_tokio_serves_and_calls_and_gets_its_port_back_at_shutdown() {
     let cluster = Cluster::new(1);

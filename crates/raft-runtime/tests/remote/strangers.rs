@@ -66,7 +66,12 @@ async fn refusals<const IS_NAMED: bool>() {
     assert!(compact.unwrap_err().to_string().contains("group 0 has other types: command"));
     let (named, opened) = (client.group::<Sink<u64, true>>(GroupId::ZERO), u64::from(IS_NAMED));
     assert_eq!(named.propose(7).await.unwrap_err().outcome(), Outcome::NotApplied);
-    assert_eq!(node.raft().status_now().await.unwrap().last.index, last.index().plus(opened));
+    let quoted =
+        client.group::<Sink<String, true>>(GroupId::ZERO).propose("x".repeat(900_000)).await;
+    assert!(
+        quoted.is_err_and(|it| it.outcome() == Outcome::NotApplied && it.to_string().len() < 3000)
+    );
+    assert_eq!(node.raft().status_now().await.unwrap().last.index, last.index().plus(2 * opened));
     node.raft().shutdown().await;
 }
 
