@@ -187,19 +187,12 @@ pub(crate) struct FrameReader<R> {
     buffer: BytesMut,
     version: u8,
     bytes_max: u64,
-    /// The bytes that are reserved for a frame before they have arrived.
-    believed_max: usize,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Reads frames of this version with bodies of at most `bytes_max` bytes.
     pub(crate) fn new(stream: R, version: u8, bytes_max: u64) -> Self {
-        Self { stream, buffer: BytesMut::new(), version, bytes_max, believed_max: 0 }
-    }
-
-    /// Reserves this much of a frame at once, so that a large one is not copied while it arrives.
-    pub(crate) const fn believe(&mut self, bytes: usize) {
-        self.believed_max = bytes;
+        Self { stream, buffer: BytesMut::new(), version, bytes_max }
     }
 
     /// From the next frame on, bodies have at most `bytes_max` bytes.
@@ -262,7 +255,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             Ok(None) | Err(_) => 0,
         };
         // A peer can send any length, so the reader reserves no more than it has received already.
-        let believed = missing.min(self.buffer.len().max(self.believed_max));
+        let believed = missing.min(self.buffer.len());
         // Entries keep the buffer in which they arrived alive, so the reader fills each buffer
         // before it allocates the next.
         if self.buffer.capacity() - self.buffer.len() < believed.max(READ_BYTES_MIN) {

@@ -172,10 +172,7 @@ impl Link {
         let (reads, socket) = socket.into_split();
         let (queue, filled, emptied) = Default::default();
         let sender = Arc::new(Sender { kind: sent, queue, filled, emptied });
-        let mut reader = Reader { frames: FrameReader::new(reads, VERSION, 0), kind: received };
-        if received == Kind::Reply {
-            reader.frames.believe(QUEUE_BYTES_MAX);
-        }
+        let reader = Reader { frames: FrameReader::new(reads, VERSION, 0), kind: received };
         Self { reader, writer: Writer { socket, sender: Arc::clone(&sender) }, sender }
     }
 }
