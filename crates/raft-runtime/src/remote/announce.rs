@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use crate::remote::wire::Welcome;
 const ROUND: Duration = Duration::from_millis(250);
 
 /// A node with one group asks its members in one of this many rounds, and those without a known
-/// address in one of fewer. Hosts exchange their catalogs in any case.
+/// address or with a new connection in one of fewer. Hosts exchange their catalogs in any case.
 const ASKS_ALL: u32 = 40;
 const ASKS_UNKNOWN: u32 = 4;
 
@@ -28,6 +29,8 @@ pub(super) type Addresses<'a> = (Option<&'a str>, &'a str, SocketAddr);
 pub(super) async fn announce(node: &Node, own: Addresses<'_>, welcome: &watch::Sender<Welcome>) {
     let (me, knowledge, mut questions) =
         (node.config().node_id(), node.knowledge(), JoinSet::new());
+    // The record of a peer's program is replaced when it connects, perhaps with another port.
+    let mut programs = BTreeMap::new();
     for round in (0..ASKS_ALL).cycle() {
         let members = members(node);
         // By the incarnation, a client notices that a stranger has got this address.
@@ -50,7 +53,14 @@ pub(super) async fn announce(node: &Node, own: Addresses<'_>, welcome: &watch::S
         while questions.try_join_next().is_some() {}
         if let Some(raft) = node.single().filter(|_| round % ASKS_UNKNOWN == 0 || round < 3) {
             let known: BTreeSet<u64> = nodes.iter().map(|it| it.0).filter(|_| round > 0).collect();
-            for member in members.into_keys().filter(|it| *it != me && !known.contains(&it.get())) {
+            for member in members.into_keys().filter(|it| *it != me) {
+                let program = knowledge.peer(member);
+                let before = programs.insert(member, Arc::clone(&program));
+                if known.contains(&member.get())
+                    && before.is_some_and(|it| Arc::ptr_eq(&it, &program))
+                {
+                    continue;
+                }
                 let raft = raft.clone();
                 questions.spawn(async move { drop(raft.node.describe(member, false).await) });
             }
