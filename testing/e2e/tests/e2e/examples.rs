@@ -130,8 +130,15 @@ async fn the_store_loses_nothing_when_its_nodes_are_killed() {
     let mut nodes = [0, 1, 2].map(start_node);
     for (node, process) in nodes.iter_mut().enumerate() {
         assert_eq!(kv(format!("put {} key-{node} v", at(node))).whole().await, ["was None"]);
+        // The node may die during a put. One that ran twice would find its own value.
+        let put = |key: u8| kv(format!("put {} during-{node}-{key} v", at(node + 1)));
+        let mut puts: Vec<Program> = (0..8).map(put).collect();
+        assert_eq!(puts.remove(0).whole().await, ["was None"]);
         kill(process.child.id().unwrap());
         process.child.wait().await.unwrap();
+        for put in puts {
+            assert_eq!(put.whole().await, ["was None"]);
+        }
         assert_eq!(
             kv(format!("put {} key-{node} w", at(node + 1))).whole().await,
             ["was Some(\"v\")"]
@@ -139,6 +146,10 @@ async fn the_store_loses_nothing_when_its_nodes_are_killed() {
         *process = start_node(node);
     }
     for node in 0..3 {
+        for key in 0..8 {
+            let value = kv(format!("get {} during-{node}-{key}", at(node))).whole().await;
+            assert_eq!(value, ["Some(\"v\")"]);
+        }
         assert_eq!(kv(format!("get {} key-{node}", at(node))).whole().await, ["Some(\"w\")"]);
     }
 }
