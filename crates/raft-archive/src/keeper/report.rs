@@ -127,7 +127,10 @@ impl Keeper {
 
     fn lag(&self, facts: &Facts, is_unlisted: bool) -> u64 {
         let since = |millis: u64| facts.time(millis).saturating_sub(millis);
-        let Some(end) = self.safe_end() else {
+        // Without a quorum a member cannot tell whether later files are those of a clone, which
+        // may have pruned all others.
+        let is_blind = self.absences.present(facts.now).is_some() && !self.view.has_known_base();
+        let Some(end) = self.safe_end().filter(|_| !is_blind) else {
             let began = self.history.as_ref().and_then(History::began);
             let began = began.filter(|_| is_unlisted || self.view.from.is_some());
             return facts.since(self.started_at).max(began.map_or(0, since));

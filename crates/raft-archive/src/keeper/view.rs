@@ -139,6 +139,11 @@ impl View {
         known.is_sound() && self.has_keys(&known.file)
     }
 
+    /// Whether a good full backup is of entries that this member has applied.
+    pub(super) fn has_known_base(&self) -> bool {
+        self.fulls().any(|it| matches!(it.past, Past::Own | Past::Unknown) && self.is_good(it))
+    }
+
     /// The entry from which on the commands matter: that of the good full backup before the last,
     /// because the log may not have reached the last one yet.
     pub(super) fn wanted_from(&self) -> u64 {

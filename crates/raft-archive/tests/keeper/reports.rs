@@ -188,6 +188,21 @@ fn a_member_that_starts_without_a_quorum_does_not_call_the_backups_whole() {
 }
 
 #[test]
+fn a_member_without_a_quorum_counts_on_no_backups_of_which_it_could_compare_none() {
+    for (kept, lag) in [(2, 20), (1, 120)] {
+        let mut clone = Member::new(10, keep(kept, 0));
+        clone.write("a", 100);
+        let mut member = clone.copy(false);
+        member.pass(0);
+        member.holds = Some(Work::Cluster);
+        clone.write("b", 0);
+        clone.pass(18);
+        member.pass(20);
+        assert_eq!(member.lag(), lag, "{:?}", clone.fulls());
+    }
+}
+
+#[test]
 fn reads_that_fail_are_reported_soon_however_many_files_there_are_and_an_outage_blames_no_file() {
     for (calls, is_blamed) in [("get", true), ("", false)] {
         let mut member = Member::with(&"a".repeat(80));
