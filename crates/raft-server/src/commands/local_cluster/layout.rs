@@ -28,8 +28,7 @@ pub struct Layout {
     pub block: Block,
     /// Whether the cluster existed before.
     pub is_known: bool,
-    /// The lock file of the directory.
-    lock: File,
+    _lock: Lock,
 }
 
 /// Ports and URL scheme of a cluster: all that is stored about it.
@@ -56,11 +55,15 @@ pub struct Wanted {
     pub scheme: Scheme,
 }
 
+/// The locked file of a directory.
+#[derive(Debug)]
+struct Lock(File);
+
 /// Unlocks explicitly, because a child process that is being started holds the file open for a
 /// moment, and with it the lock.
-impl Drop for Layout {
+impl Drop for Lock {
     fn drop(&mut self) {
-        _ = self.lock.unlock();
+        _ = self.0.unlock();
     }
 }
 
@@ -108,7 +111,7 @@ impl Layout {
                 member.flags.clone_from(&flags);
             }
         }
-        Ok(Self { dir: dir.to_owned(), members, block, is_known, lock })
+        Ok(Self { dir: dir.to_owned(), members, block, is_known, _lock: lock })
     }
 
     /// The log file of a member.
@@ -143,7 +146,7 @@ impl Layout {
 }
 
 /// Locks the directory for this process and writes its process id into the file.
-fn lock(dir: &Path) -> Result<File, ClusterError> {
+fn lock(dir: &Path) -> Result<Lock, ClusterError> {
     let path = dir.join("lock");
     let error = |error| file("open", &path, &error);
     let options = File::options().read(true).write(true).create(true).truncate(false).open(&path);
@@ -165,7 +168,7 @@ fn lock(dir: &Path) -> Result<File, ClusterError> {
     }
     lock.set_len(0).and_then(|()| lock.rewind()).map_err(error)?;
     writeln!(lock, "{}", std::process::id()).map_err(error)?;
-    Ok(lock)
+    Ok(Lock(lock))
 }
 
 /// Checks that the existing cluster has the requested properties.
