@@ -106,17 +106,17 @@ const FETCHES_MAX: usize = 4;
 /// Maximum delay before a frozen state is written, because it takes additional memory.
 const TURN_MAX: Duration = Duration::from_mins(1);
 
-/// How long the snapshots of other groups wait for a chunk of a state machine at first.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The snapshots of other groups wait at most this long for a chunk of a state machine at first.
+const PATIENCE_MAX: Duration = Duration::from_secs(10);
 
 impl Snapshots {
-    /// Starts the thread. With a pool, states are encoded there.
+    /// Starts the thread. With a pool, states are encoded there, and have this time for a chunk.
     pub(crate) fn start(
         SnapshotAccess { manager, jobs }: SnapshotAccess,
         registry: Arc<Registry>,
         transport: Arc<dyn Transport>,
         clock: Clock,
-        pool: Option<Pool>,
+        pool: Option<(Pool, Duration)>,
     ) -> std::io::Result<Self> {
         let worker = Worker {
             jobs: jobs.clone(),
@@ -156,7 +156,7 @@ struct Worker {
     manager: Arc<SnapshotManager>,
     transport: Arc<dyn Transport>,
     clock: Clock,
-    pool: Option<Pool>,
+    pool: Option<(Pool, Duration)>,
 }
 
 impl Worker {
@@ -175,7 +175,7 @@ impl Worker {
             let now = self.clock.now();
             if let Some(due) = waiting.iter().position(|(at, _)| *at <= now) {
                 let build = waiting.swap_remove(due).1;
-                let patience = patience.get(&build.to.id).copied().unwrap_or(PATIENCE);
+                let patience = patience.get(&build.to.id).copied();
                 self.build(build, patience);
             }
             let next = waiting.iter().map(|(at, _)| *at).min();
@@ -214,7 +214,8 @@ impl Worker {
         }
     }
 
-    fn build(&self, Build { to, capture, mut source, effects, .. }: Build, patience: Duration) {
+    fn build(&self, build: Build, patience: Option<Duration>) {
+        let Build { to, capture, mut source, effects, .. } = build;
         let (group, _entered) = (to.id, to.span.clone().entered());
         let began = self.clock.now();
         if let Some(Err(error)) = effects.map(|it| self.manager.store_effects(group, &it)) {
@@ -224,7 +225,8 @@ impl Worker {
             let mut source = UntilStop { source, is_stopping: &self.is_stopping };
             self.manager.build(group, &capture, &mut source)
         };
-        let built = if let Some(pool) = &self.pool {
+        let built = if let Some((pool, at_first)) = &self.pool {
+            let patience = patience.unwrap_or(PATIENCE_MAX.min(*at_first));
             let mut source = IsolatedSource::start(source, to.clone(), pool, patience);
             let built = write(&mut source);
             if source.is_late {

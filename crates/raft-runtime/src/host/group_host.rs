@@ -156,10 +156,9 @@ impl Builder {
         self.settings.admission_bytes_max = bytes_max / GROUPS_TO_FILL_A_NODE;
         let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
         let (opened, transport) = self.open(&mut *storage)?;
-        let (stored, config) = (storage.groups(), &self.settings.config);
-        let registry = Arc::new(Registry::of_host());
+        let (stored, registry) = (storage.groups(), Arc::new(Registry::of_host()));
         let (resources, executor) =
-            Resources::start(opened, storage, transport, registry, self.inbox, config)?;
+            Resources::start(opened, storage, transport, registry, self.inbox, &self.settings)?;
         GroupHost::run(resources, executor, self.settings, stored)
     }
 }

@@ -209,7 +209,7 @@ impl Builder {
         registry.add(group.id, Arc::clone(&group.inputs));
         registry.update_peer_list(&*transport, group.id, recovered.node.peer_list());
         let (resources, executor) =
-            Resources::start(opened, storage, transport, registry, self.inbox, &settings.config)?;
+            Resources::start(opened, storage, transport, registry, self.inbox, &settings)?;
         let (raft, group, ended) = resources.group(group, recovered, &settings);
         resources.registry.started(GroupId::ZERO, &raft.node, None);
         resources

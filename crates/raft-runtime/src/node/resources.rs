@@ -85,7 +85,7 @@ impl Resources {
         transport: Arc<dyn Transport>,
         registry: Arc<Registry>,
         inbox: InboxLimits,
-        config: &RaftConfig,
+        GroupSettings { config, operation_timeout, .. }: &GroupSettings,
     ) -> Result<(Self, Executor), StartError> {
         let system = |error: io::Error| StartError::System(error.to_string());
         registry.knowledge.read(&*storage)?;
@@ -119,7 +119,7 @@ impl Resources {
             Arc::clone(&registry),
             Arc::clone(&transport),
             opened.clock,
-            registry.is_host.then(|| pool.clone()),
+            registry.is_host.then(|| (pool.clone(), operation_timeout.saturating_mul(2))),
         )
         .map_err(system)?;
         let (disk, stages, events) = (Arc::new(disk), StageTimes::default(), Arc::default());
