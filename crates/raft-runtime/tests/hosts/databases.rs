@@ -398,3 +398,20 @@ async fn a_database_that_is_ahead_of_its_replay_feeds_a_client_from_the_position
     assert_eq!((sum, total, found, later.index() >= last.index()), (1, 7, 7, true));
     sums.0.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_leaves_a_node_whose_database_cannot_be_read() {
+    let sums = Sums::new().await;
+    sums.add(3).await;
+    let listener = || Listener::new("127.0.0.1:0").with_database::<Sum>();
+    let addresses = [1, 2, 3].map(|id| sums.0[id].serve_clients(listener(), |_, _, _| true));
+    let client = Client::connect(addresses.map(Result::unwrap)).await.unwrap();
+    let remote = client.database::<Sum>(ID).with_timeout(PATIENCE);
+    for id in 1..=3 {
+        assert_eq!(sums.read(id).await, 3);
+        let image = sums.file(id).lock().unwrap().take();
+        assert_eq!(remote.query(Consistency::Linearizable, ()).await, Ok(3));
+        *sums.file(id).lock().unwrap() = image;
+    }
+    sums.0.end().await;
+}

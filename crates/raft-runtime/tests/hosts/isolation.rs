@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, RwLock};
 
+use raft_runtime::remote::{Client, Listener, Queries};
 use raft_runtime::{
     Bytes, EntryId, FatalError, GroupState, Halted, SnapshotError, SnapshotSource, StartError,
     StateMachine,
@@ -207,4 +208,48 @@ async fn a_group_that_cannot_start_stops_no_other() {
     assert!(matches!(cluster[1].list()[1].state, GroupState::Stopped { .. }));
     assert_eq!([cluster.read(1, 1).await, cluster.read(1, 3).await], ["1", "3"]);
     cluster.end().await;
+}
+
+/// Its command `true` hangs for as long as the test holds the lock.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Stuck {
+    #[serde(skip)]
+    lock: Arc<RwLock<()>>,
+}
+
+impl State for Stuck {
+    type Command = bool;
+    type Answer = ();
+    fn apply(&mut self, hangs: bool) {
+        drop(hangs.then(|| self.lock.read()));
+    }
+}
+
+impl Queries for Stuck {
+    type Query = ();
+    type Found = ();
+    fn query(&self, (): ()) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_of_a_group_that_hangs_leave_a_client_its_other_groups() {
+    let (cluster, hang, ids) = (Cluster::empty(), Hang::new(), [1, 2].map(GroupId::new));
+    let (state, builder) = (Stuck { lock: Arc::clone(&hang.0) }, cluster.builder(1));
+    let host = builder.operation_timeout(PATIENCE).replicate_groups(move |_| state.clone());
+    let host = host.await.unwrap();
+    in_time(host.create_groups(ids, nodes(&[1]))).await.unwrap();
+    let listener = Listener::new("127.0.0.1:0").with_state::<Stuck>();
+    let client = Client::connect([host.serve_clients(listener, |_, _, _| true).unwrap()]);
+    let client = client.await.unwrap();
+    let [stuck, healthy] = ids.map(|id| client.group::<Stuck>(id).with_timeout(PATIENCE / 4));
+    stuck.propose(false).await.unwrap();
+    let stuck = stuck.with_timeout(Duration::from_millis(500));
+    stuck.propose(true).await.unwrap_err();
+    let queries = std::iter::repeat_n(stuck, 100)
+        .map(|stuck| async move { stuck.query(Consistency::Stale, ()).await.is_err() });
+    let queries: tokio::task::JoinSet<_> = queries.collect();
+    assert_eq!(queries.join_all().await, [true; 100]);
+    healthy.query(Consistency::Linearizable, ()).await.unwrap();
+    drop(hang);
+    in_time(host.shutdown()).await;
 }

@@ -260,6 +260,55 @@ async fn a_caller_that_drops_its_calls_early_gets_away_from_a_node_whose_state_i
     cluster.end().await;
 }
 
+/// The sum of the lengths of the commands.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Length(usize);
+
+impl State for Length {
+    type Command = String;
+    type Answer = usize;
+    fn apply(&mut self, text: String) -> usize {
+        self.0 += text.len();
+        self.0
+    }
+}
+
+impl Queries for Length {
+    type Query = ();
+    type Found = ();
+    fn query(&self, (): ()) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_that_takes_longer_to_send_than_an_attempt_may_take_is_answered() {
+    let cluster = Cluster::empty(1);
+    let node = cluster.builder(1).replicate(Length::default()).unwrap();
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = port.local_addr().unwrap();
+    let listener = Listener::new("127.0.0.1:0").with_advertised(address.to_string());
+    let target = node.serve_clients(listener, |_, _, _| true).unwrap();
+    tokio::spawn(async move {
+        loop {
+            let (mut calls, mut to_client) = port.accept().await.unwrap().0.into_split();
+            let (mut replies, mut to_node) = TcpStream::connect(target).await.unwrap().into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut replies, &mut to_client).await });
+            tokio::spawn(async move {
+                let mut pace = tokio::time::interval(Duration::from_millis(10));
+                pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+                let mut part = [0; 4096];
+                while let Ok(len @ 1..) = calls.read(&mut part).await
+                    && to_node.write_all(&part[..len]).await.is_ok()
+                {
+                    pace.tick().await;
+                }
+            });
+        }
+    });
+    let remote = Client::connect([address]).await.unwrap().group::<Length>(GroupId::ZERO);
+    assert_eq!(remote.with_timeout(PATIENCE).propose("x".repeat(1 << 20)).await, Ok(1 << 20));
+    node.raft().shutdown().await;
+}
+
 #[test]
 fn a_program_without_tokio_serves_and_calls_and_gets_its_port_back_at_shutdown() {
     let cluster = Cluster::new(1);

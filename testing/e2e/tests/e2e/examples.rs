@@ -166,15 +166,24 @@ async fn every_node_of_the_sharded_store_reaches_every_key() {
         (0, "create", "ok"),
         (1, "put pear green", "was \"\""),
         (2, "split m", "ok"),
-        (0, "drain 1", "ok"),
+        (0, "drain 1", "ok; 0 shards"),
         (0, "put pear ripe", "was \"green\""),
         (0, "put apple red", "was \"\""),
         (3, "get pear", "\"ripe\""),
     ] {
-        let first = nodes[node].ask(line).await.unwrap();
-        if !first.starts_with(answer) {
-            assert!(answer.starts_with("ok"), "{line}: {first}");
-            until(&mut nodes[node], answer).await;
-        }
+        // A drain may end before the node has deleted its replicas, so the test repeats it.
+        let asking = async {
+            loop {
+                let mut last = nodes[node].ask(line).await.unwrap();
+                if answer.starts_with("ok") && !last.starts_with("ok") {
+                    last = until(&mut nodes[node], "ok").await.pop().unwrap();
+                }
+                if last.starts_with(answer) {
+                    break;
+                }
+                assert_eq!(line, "drain 1", "{last}");
+            }
+        };
+        tokio::time::timeout(raft_tests::TIMEOUT, asking).await.expect(line);
     }
 }
