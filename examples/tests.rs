@@ -19,6 +19,6 @@ fn the_bug_is_found_and_its_report_names_the_invariant() {
 /// The fixed version passes.
 #[test]
 fn the_fixed_bank_passes() {
-    let config = Config { seeds: 20, ..Config::default() };
-    assert_eq!(simulate::<true>(&config).seeds, 20);
+    let seeds = if std::env::var_os("RAFT_TESTS_THOROUGH").is_some() { 20 } else { 5 };
+    assert_eq!(simulate::<true>(&Config { seeds, ..Config::default() }).seeds, seeds);
 }

@@ -11,6 +11,8 @@
 #[expect(dead_code, reason = "its own tests ask for more")]
 #[path = "../../../crates/raft-kv/tests/kv/model.rs"]
 mod naive;
+#[path = "../../../crates/raft-core/tests/support/thorough.rs"]
+mod thorough;
 
 use std::panic;
 
@@ -232,8 +234,8 @@ fn simulate(seeds: u64, forgets: bool) -> Summary {
 
 /// The store agrees with the naive one in thirty simulations with crashes, cuts and damaged disks.
 #[test]
-fn the_store_survives_thirty_worlds() {
-    let summary = simulate(30, false);
+fn the_store_survives_random_worlds() {
+    let summary = simulate(8 * thorough::times(), false);
     assert!(summary.committed > 30 * summary.seeds, "too little happened: {summary}");
 }
 

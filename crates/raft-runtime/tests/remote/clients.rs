@@ -295,9 +295,9 @@ async fn a_command_that_takes_longer_to_send_than_an_attempt_may_take_is_answere
             tokio::spawn(async move {
                 let mut pace = tokio::time::interval(Duration::from_millis(10));
                 pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-                let mut part = [0; 4096];
-                while let Ok(len @ 1..) = calls.read(&mut part).await
-                    && to_node.write_all(&part[..len]).await.is_ok()
+                let mut buffer = [0; 4096];
+                while let Ok(len @ 1..) = calls.read(&mut buffer).await
+                    && to_node.write_all(&buffer[..len]).await.is_ok()
                 {
                     pace.tick().await;
                 }

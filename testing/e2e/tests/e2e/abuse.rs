@@ -178,8 +178,7 @@ async fn a_client_that_reads_no_answers_is_disconnected() {
     socket.set_recv_buffer_size(4 << 10).unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], cluster.ports().client(0)));
     let mut stream = socket.connect(address).await.unwrap();
-    // The answer repeats the long name, so that fewer calls fill the buffers.
-    let call = http2::headers(&format!("/{}/y", "x".repeat(120)));
+    let call = http2::headers("/x/y");
     let asking = async {
         let mut sent = stream.write_all(&http2::preface(&[])).await;
         for first in (1..).step_by(200) {
