@@ -17,7 +17,8 @@
 //! # Map
 //!
 //! * The commands are `cluster.rs`, `scale.rs`, `wal.rs`, `snapshot.rs`, `clients.rs`,
-//!   `network.rs`, `server.rs`, `failover.rs`, `follower.rs`, `store.rs` and `groups.rs`.
+//!   `network.rs`, `server.rs`, `failover.rs`, `follower.rs`, `store.rs`, `large.rs`,
+//!   `kubernetes.rs` and `groups.rs`.
 //! * `implementation.rs` and `members.rs` run the measured systems, and `generator.rs` the clients
 //!   of servers.
 //! * `baseline.rs` measures the limits of the machine, and `paired_run.rs` compares two systems.
@@ -42,6 +43,8 @@ mod groups;
 mod histogram;
 mod implementation;
 mod job_queue;
+mod kubernetes;
+mod large;
 mod members;
 mod network;
 mod page;
@@ -117,6 +120,10 @@ enum Command {
     Follower(follower::Follower),
     /// Compares one member that holds millions of keys with one of etcd.
     Store(store::Store),
+    /// Compares stores of gigabytes with those of etcd: writes to the disk, and catching up.
+    Large(large::Large),
+    /// Compares three members with three of etcd under the traffic of Kubernetes.
+    Kubernetes(kubernetes::Kubernetes),
     /// Measures many Raft groups on three nodes, busy and idle, beside dragonboat.
     Groups(groups::Groups),
     /// Makes one page of the results of other commands.
@@ -164,6 +171,8 @@ impl Cli {
             | Command::Failover(_)
             | Command::Follower(_)
             | Command::Store(_)
+            | Command::Large(_)
+            | Command::Kubernetes(_)
             | Command::Groups(_)
             | Command::Report(_)
             | Command::All(_)
@@ -208,6 +217,8 @@ impl Cli {
             Command::Failover(failover) => (failover.run()?, failover.json),
             Command::Follower(follower) => (follower.run()?, follower.json),
             Command::Store(store) => (store.run()?, store.json),
+            Command::Large(large) => (large.run()?, large.json),
+            Command::Kubernetes(it) => (it.run()?, it.json),
             Command::Groups(groups) => (groups.run()?, groups.json),
             Command::All(all) => return all.run(),
             Command::Report(page) => return page.run(),

@@ -3,12 +3,20 @@
 //! Members have their default settings, fresh directories and free ports. They are stopped when
 //! `Members` is dropped.
 
+mod certificates;
+
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use raft_api::etcdserverpb::cluster_client::ClusterClient;
+use raft_api::etcdserverpb::{MemberAddRequest, MemberRemoveRequest};
+use raft_api::tonic::transport::{Channel, Endpoint};
 use raft_supervisor::{Cluster, Member, Ports, Process, agreed_leader};
 use rustix::fs::{fstat, major, minor, syncfs};
 use tempfile::TempDir;
@@ -19,6 +27,7 @@ use crate::connection::{Connection, Dial};
 use crate::error::BenchError;
 use crate::process::{DIRECTORY, build, resident_bytes, scratch};
 use crate::progress::log_progress;
+use crate::report::{Figure, Row, Target};
 use crate::wire::{bytes_of, number, number_of};
 use crate::{cpu_time, etcd};
 
@@ -53,6 +62,24 @@ impl Setup {
 
     pub(crate) fn raftd(&self) -> Result<PathBuf, BenchError> {
         self.program("raftd", "raftd")
+    }
+
+    /// Measures `raftd` and then the peer, and compares their figures.
+    pub(crate) fn in_turn(
+        &self,
+        measure: impl Fn(&'static str, &Path) -> Result<Vec<Figure>, BenchError>,
+    ) -> Result<Vec<Row>, BenchError> {
+        let ours = measure("raftd", &self.raftd()?)?.into_iter();
+        let Some(peer) = self.peer()? else {
+            let alone =
+                |(name, unit, ours, _): Figure| Row::alone(name.into(), unit, ours, Target::None);
+            return Ok(ours.map(alone).collect());
+        };
+        let row = |((name, unit, ours, target), theirs): (Figure, Figure)| {
+            let target = if peer.name == ETCD { target } else { Target::None };
+            Row::once(name.into(), unit, ours, theirs.2, peer.name, target)
+        };
+        Ok(ours.zip(measure(peer.name, &peer.program)?).map(row).collect())
     }
 
     /// Returns the program to compare with, if there is one.
@@ -92,6 +119,8 @@ pub(crate) struct Members {
     pub(crate) clients: Vec<SocketAddr>,
     /// The TLS port of the first one, if configured.
     pub(crate) tls: SocketAddr,
+    /// Set if all ports have TLS.
+    keyrings: Option<certificates::Keyrings>,
     /// The ports and the directory. This field is last, so it is dropped after the processes.
     leased: (Ports, TempDir),
 }
@@ -120,31 +149,92 @@ impl Members {
         count: usize,
         flags: impl Fn(&Self) -> Vec<String>,
     ) -> Result<Self, BenchError> {
+        let members = Self::plan(name, program, dir, count, "http")?;
+        let more = flags(&members);
+        members.launch_all(&more).await
+    }
+
+    /// Starts three members that use mutual TLS with clients and with each other.
+    pub(crate) async fn start_with_tls(
+        name: &'static str,
+        program: &Path,
+        dir: &Path,
+    ) -> Result<Self, BenchError> {
+        let mut members = Self::plan(name, program, dir, 3, "https")?;
+        let issued = certificates::issue(members.leased.1.path());
+        let (keyrings, flags) = issued.map_err(BenchError::io("write certificates below", dir))?;
+        members.keyrings = Some(keyrings);
+        members.launch_all(&flags).await
+    }
+
+    fn plan(
+        name: &'static str,
+        program: &Path,
+        dir: &Path,
+        count: usize,
+        scheme: &str,
+    ) -> Result<Self, BenchError> {
         let directory = scratch(dir)?;
         let ports = Ports::lease();
         let member = |place: usize| {
-            let mut member = Member::local(place, "http", ports.base(), directory.path());
+            let mut member = Member::local(place, scheme, ports.base(), directory.path());
             // A fast store writes a lot of history between compactions, so the quota is large.
             member.flags =
                 vec!["--quota-backend-bytes=68719476736".into(), "--log-level=error".into()];
             member
         };
         let processes = Cluster::new("raft-bench", (0..count).map(member).collect());
-        let mut members = Self {
+        Ok(Self {
             name,
             program: program.to_owned(),
             clients: processes.members.iter().map(|member| member.address).collect(),
             processes,
             tls: (Ipv4Addr::LOCALHOST, ports.proxy(0)).into(),
+            keyrings: None,
             leased: (ports, directory),
-        };
-        let more = flags(&members);
-        for place in 0..count {
-            members.processes.members[place].flags.extend(more.iter().cloned());
-            members.launch(place)?;
+        })
+    }
+
+    async fn launch_all(mut self, flags: &[String]) -> Result<Self, BenchError> {
+        for place in 0..self.clients.len() {
+            self.processes.members[place].flags.extend_from_slice(flags);
+            self.launch(place)?;
         }
-        members.wait().await?;
-        Ok(members)
+        self.wait().await?;
+        Ok(self)
+    }
+
+    /// Adds a learner at the leader and starts it. Returns its id and its place.
+    pub(crate) async fn add_learner(&mut self, leader: usize) -> Result<(u64, usize), BenchError> {
+        let (place, (ports, directory)) = (self.clients.len(), &self.leased);
+        let flags = self.processes.members[0].flags.clone();
+        let local = Member::local(place, "http", ports.base(), directory.path());
+        let member = Member { is_founder: false, flags, ..local };
+        let add = MemberAddRequest { peer_urls: vec![member.peer_url.clone()], is_learner: true };
+        let added = async {
+            let mut client = ClusterClient::new(self.channel(leader).await?);
+            client.member_add(add).await.map_err(io::Error::other)
+        };
+        let added = added.await.map_err(BenchError::server("add a member"))?.into_inner();
+        self.clients.push(member.address);
+        // A member that was removed has left its place.
+        if place == self.processes.members.len() {
+            self.processes.add(member);
+        }
+        self.launch(place)?;
+        Ok((added.member.map_or(0, |it| it.id), place))
+    }
+
+    /// Kills and removes the member that was added last, and deletes its data.
+    pub(crate) async fn remove_last(&mut self, leader: usize, id: u64) -> Result<(), BenchError> {
+        self.clients.pop();
+        self.processes.kill(self.clients.len()).await;
+        let removed = async {
+            std::fs::remove_dir_all(&self.processes.members[self.clients.len()].data_dir)?;
+            let mut client = ClusterClient::new(self.channel(leader).await?);
+            client.member_remove(MemberRemoveRequest { id }).await.map_err(io::Error::other)
+        };
+        removed.await.map(drop).map_err(BenchError::server("remove a member"))
     }
 
     fn launch(&mut self, place: usize) -> Result<(), BenchError> {
@@ -173,17 +263,37 @@ impl Members {
 
     /// Waits until each member is ready, which requires contact with a leader.
     pub(crate) async fn wait(&mut self) -> Result<(), BenchError> {
-        let ready = self.processes.ready(self.processes.running(), START_TIME_MAX).await;
-        ready.map_err(|why| BenchError::server("serve")(std::io::Error::other(format!("{why:?}"))))
+        let keyring = self.keyrings.as_ref().map(|it| Arc::clone(&it.probes));
+        let connect = |address| {
+            let dial = Dial { address, keyring: keyring.clone() };
+            async move { dial.socket().await }
+        };
+        let all = self.processes.running();
+        let ready = self.processes.ready_with(all, START_TIME_MAX, connect, |_| {}).await;
+        ready.map_err(|why| BenchError::server("serve")(io::Error::other(format!("{why:?}"))))
     }
 
     /// Connects to the member at `place`.
-    pub(crate) async fn connect(&self, place: usize) -> std::io::Result<Connection> {
+    pub(crate) async fn connect(&self, place: usize) -> io::Result<Connection> {
         self.dial(place).connect().await
     }
 
     pub(crate) fn dial(&self, place: usize) -> Dial {
-        Dial { address: self.clients[place], keyring: None }
+        Dial {
+            address: self.clients[place],
+            keyring: self.keyrings.as_ref().map(|it| Arc::clone(&it.grpc)),
+        }
+    }
+
+    /// Connects to the member at `place`, for many calls at a time.
+    pub(crate) async fn channel(&self, place: usize) -> io::Result<Channel> {
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.clients[place]));
+        let (endpoint, dial) = (endpoint.map_err(io::Error::other)?, self.dial(place));
+        let open = move |_| {
+            let dial = dial.clone();
+            async move { dial.socket().await }
+        };
+        raft_api::open_channel(&endpoint, open).await.map_err(io::Error::other)
     }
 
     /// Asks all members until they agree on a leader.
@@ -203,7 +313,7 @@ impl Members {
                 return Ok(Leader { place, ids: views.iter().map(|(id, _)| *id).collect() });
             }
         }
-        let error = std::io::Error::other("no leader");
+        let error = io::Error::other("no leader");
         Err(BenchError::server("elect a leader")(error))
     }
 
@@ -242,7 +352,7 @@ impl Members {
             syncfs(&directory)?;
             let device = fstat(&directory)?.st_dev;
             let device = (major(device).cast_signed(), minor(device).cast_signed());
-            let devices = procfs::diskstats().map_err(std::io::Error::other)?;
+            let devices = procfs::diskstats().map_err(io::Error::other)?;
             // The device of some file systems, such as btrfs, is not among these.
             let found = devices.iter().find(|it| (it.major, it.minor) == device);
             Ok(found.map_or(0, |found| found.sectors_written * 512))
@@ -250,10 +360,25 @@ impl Members {
         read().map_err(BenchError::io("count the writes to", path))
     }
 
+    /// Returns the space that the files of a member take.
+    pub(crate) fn disk_bytes(&self, place: usize) -> u64 {
+        space_below(&self.processes.members[place].data_dir)
+    }
+
     /// Returns the resident memory of all members together.
     pub(crate) fn resident_bytes(&self) -> u64 {
         self.process_ids().into_iter().map(resident_bytes).sum()
     }
+}
+
+/// Files that vanish meanwhile count for nothing.
+fn space_below(directory: &Path) -> u64 {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let space = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => space_below(&entry.path()),
+        file => file.map_or(0, |it| it.blocks() * 512),
+    };
+    entries.map(space).sum()
 }
 
 /// The time limit for a start or an election.

@@ -65,3 +65,39 @@ pub(crate) fn random(state: &mut u64) -> u64 {
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
 }
+
+/// Large values, which are cheap to make.
+pub(crate) struct Values {
+    pool: Bytes,
+    is_text: bool,
+}
+
+impl Values {
+    /// Values that cannot be compressed.
+    pub(crate) fn random() -> Self {
+        let mut state = 1;
+        let words = std::iter::repeat_with(|| random(&mut state).to_le_bytes());
+        Self { pool: words.flatten().take(64 << 20).collect(), is_text: false }
+    }
+
+    /// Values like the managed fields of Kubernetes, of which a twentieth is random.
+    pub(crate) fn text() -> Self {
+        let mut state = 1;
+        let field =
+            || format!(r#""f:field{:x}":{{".":{{}},"f:name":{{}}}},"#, random(&mut state) >> 48);
+        let fields = std::iter::repeat_with(field).flat_map(String::into_bytes);
+        Self { pool: fields.take(64 << 10).collect(), is_text: true }
+    }
+
+    /// A value of at most 64 KiB.
+    pub(crate) fn take(&self, len: usize, state: &mut u64) -> Bytes {
+        if self.is_text {
+            let head = std::iter::repeat_with(|| random(state).to_le_bytes()).flatten();
+            let mut value: Vec<u8> = head.take(len / 20).collect();
+            value.extend_from_slice(&self.pool[len / 20..len]);
+            return value.into();
+        }
+        let at = usize::try_from(random(state) % (self.pool.len() - len) as u64).unwrap_or(0);
+        self.pool.slice(at..at + len)
+    }
+}

@@ -1,6 +1,7 @@
 //! Rows of figures, for programs and for people.
 
 use core::fmt::{self, Write};
+use std::borrow::Cow;
 
 use serde_json::{Value, json};
 
@@ -16,6 +17,9 @@ pub(crate) struct Report {
     /// What clients saw while something happened, if that was recorded.
     pub(crate) time_line: Option<Value>,
 }
+
+/// A figure that was measured once: its name, its unit, its value, and the target for its ratio.
+pub(crate) type Figure = (Cow<'static, str>, &'static str, f64, Target);
 
 /// One comparison.
 pub(crate) struct Row {

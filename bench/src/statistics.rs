@@ -76,6 +76,12 @@ pub(crate) fn median(numbers: impl IntoIterator<Item = f64>) -> f64 {
     percentile(numbers, 50)
 }
 
+/// One count divided by another.
+#[expect(clippy::cast_precision_loss, reason = "three digits are wanted")]
+pub(crate) fn ratio(count: u64, of: u64) -> f64 {
+    count as f64 / of as f64
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

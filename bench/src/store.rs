@@ -27,11 +27,11 @@ use crate::conditions::Conditions;
 use crate::error::BenchError;
 use crate::generator::{Generator, Pace, Request};
 use crate::implementation::Peers;
-use crate::members::{ETCD, Members, Setup};
+use crate::members::{Members, Setup};
 use crate::process::scratch;
 use crate::progress::log_progress;
-use crate::report::{Report, Row, Target};
-use crate::statistics::median;
+use crate::report::{Figure, Report, Target};
+use crate::statistics::{median, ratio};
 use crate::wire::{field, number};
 
 /// Compares one member that holds millions of keys with one of etcd.
@@ -74,9 +74,6 @@ pub(crate) struct Store {
     setup: Setup,
 }
 
-/// A figure: its name, its unit, its value, and the target for its ratio.
-type Figure = (&'static str, &'static str, f64, Target);
-
 /// The shortest time for which puts are measured.
 const PUT_TIME_MIN: Duration = Duration::from_secs(3);
 
@@ -91,21 +88,7 @@ impl Store {
         let conditions = Conditions::observe(&self.setup.dir)?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(BenchError::server("start a runtime"))?;
-        let ours = runtime.block_on(self.measure("raftd", &self.setup.raftd()?))?;
-        let peer = match self.setup.peer()? {
-            Some(other) => {
-                Some((other.name, runtime.block_on(self.measure(other.name, &other.program))?))
-            }
-            None => None,
-        };
-        let row = |place: usize, (name, unit, ours, target): Figure| match &peer {
-            Some((peer, figures)) => {
-                let target = if *peer == ETCD { target } else { Target::None };
-                Row::once(name.into(), unit, ours, figures[place].2, peer, target)
-            }
-            None => Row::alone(name.into(), unit, ours, Target::None),
-        };
-        let rows = ours.into_iter().enumerate().map(|(place, figure)| row(place, figure)).collect();
+        let rows = self.setup.in_turn(|name, it| runtime.block_on(self.measure(name, it)))?;
         let (machine, mut conditions) = conditions.json(&Peers::default());
         conditions["keys"] = json!(self.keys);
         conditions["value_bytes"] = json!(self.value_bytes);
@@ -128,12 +111,12 @@ impl Store {
         let began = now();
         Fill { value_bytes: self.value_bytes, ..Fill::keys(self.keys) }.run(&members, 0).await?;
         let rate = f64::from(self.keys) / began.elapsed().as_secs_f64();
-        figures.push(("keys written", "1/s", rate, AT_LEAST));
-        figures.push(("memory", "MiB", mib(members.resident_bytes()), Target::AtMost(0.5)));
-        figures.push(("put p99", "ms", self.puts(&members, nothing()).await?, AT_MOST));
+        figures.push(("keys written".into(), "1/s", rate, AT_LEAST));
+        figures.push(("memory".into(), "MiB", mib(members.resident_bytes()), Target::AtMost(0.5)));
+        figures.push(("put p99".into(), "ms", self.puts(&members, nothing()).await?, AT_MOST));
         let (took, p99) = self.back_up(&members, None).await?;
-        figures.push(("backup", "s", took, Target::AtMost(0.8)));
-        figures.push(("put p99, during the worst backup", "ms", p99, AT_MOST));
+        figures.push(("backup".into(), "s", took, Target::AtMost(0.8)));
+        figures.push(("put p99, during the worst backup".into(), "ms", p99, AT_MOST));
         if !self.only_backups {
             self.maintain(&members, &mut figures).await?;
             self.long_lists(&members, &mut figures).await?;
@@ -144,19 +127,24 @@ impl Store {
         let began = now();
         members.restart(0).await?;
         wait_until_serving(&members).await?;
-        figures.push(("stop", "s", stopped.as_secs_f64(), Target::AtMost(1.0)));
-        figures.push(("start", "s", began.elapsed().as_secs_f64(), Target::AtMost(0.5)));
+        figures.push(("stop".into(), "s", stopped.as_secs_f64(), Target::AtMost(1.0)));
+        figures.push(("start".into(), "s", began.elapsed().as_secs_f64(), Target::AtMost(0.5)));
         let p99 = self.puts(&members, nothing()).await?;
-        figures.push(("put p99, after the start", "ms", p99, Target::None));
+        figures.push(("put p99, after the start".into(), "ms", p99, Target::None));
         let directory = scratch(&self.setup.dir)?;
         let file = directory.path().join("backup.db");
         // These backups have rows of their own, because their file competes with the log's syncs.
         let (took, p99) = self.back_up(&members, Some(&file)).await?;
-        figures.push(("backup to the same disk", "s", took, Target::AtMost(0.8)));
-        figures.push(("put p99, during the worst backup to the same disk", "ms", p99, AT_MOST));
+        figures.push(("backup to the same disk".into(), "s", took, Target::AtMost(0.8)));
+        figures.push((
+            "put p99, during the worst backup to the same disk".into(),
+            "ms",
+            p99,
+            AT_MOST,
+        ));
         drop(members);
         let took = backups::restore(name, program, &file)?;
-        figures.push(("restore", "s", took.as_secs_f64(), Target::AtMost(0.8)));
+        figures.push(("restore".into(), "s", took.as_secs_f64(), Target::AtMost(0.8)));
         Ok(figures)
     }
 
@@ -189,17 +177,22 @@ impl Store {
         let began = now();
         let counted = client.call("/etcdserverpb.KV/Range", &everything).await;
         counted.map_err(BenchError::server("count its keys"))?;
-        figures.push(("counting all keys", "ms", began.elapsed().as_secs_f64() * 1e3, AT_MOST));
+        figures.push((
+            "counting all keys".into(),
+            "ms",
+            began.elapsed().as_secs_f64() * 1e3,
+            AT_MOST,
+        ));
         let page = pages(&mut client, self.keys).await;
         let page = page.map_err(BenchError::server("list its keys"))?;
-        figures.push(("a page of 500 keys", "ms", page.as_secs_f64() * 1e3, AT_MOST));
+        figures.push(("a page of 500 keys".into(), "ms", page.as_secs_f64() * 1e3, AT_MOST));
 
         let compaction = async { members.compact().await.map_err(io::Error::other) };
         let p99 = self.puts(members, compaction).await?;
-        figures.push(("put p99, during a compaction", "ms", p99, AT_MOST));
+        figures.push(("put p99, during a compaction".into(), "ms", p99, AT_MOST));
         let defragment = client.call("/etcdserverpb.Maintenance/Defragment", &[]);
         let p99 = self.puts(members, defragment).await?;
-        figures.push(("put p99, during a defragmentation", "ms", p99, AT_MOST));
+        figures.push(("put p99, during a defragmentation".into(), "ms", p99, AT_MOST));
         Ok(())
     }
 
@@ -225,9 +218,9 @@ impl Store {
             }
         };
         let p99 = self.puts(members, lists).await?;
-        figures.push(("four long lists", "s", took.as_secs_f64(), AT_MOST));
-        figures.push(("memory of the lists", "MiB", mib(peak - before), AT_MOST));
-        figures.push(("put p99, during the lists", "ms", p99, AT_MOST));
+        figures.push(("four long lists".into(), "s", took.as_secs_f64(), AT_MOST));
+        figures.push(("memory of the lists".into(), "MiB", mib(peak - before), AT_MOST));
+        figures.push(("put p99, during the lists".into(), "ms", p99, AT_MOST));
         Ok(())
     }
 
@@ -252,8 +245,8 @@ impl Store {
             Ok::<_, io::Error>(())
         };
         let p99 = self.puts(members, gone).await?;
-        figures.push(("leases gone after their end", "s", late.as_secs_f64(), AT_MOST));
-        figures.push(("put p99, while leases end", "ms", p99, AT_MOST));
+        figures.push(("leases gone after their end".into(), "s", late.as_secs_f64(), AT_MOST));
+        figures.push(("put p99, while leases end".into(), "ms", p99, AT_MOST));
         Ok(())
     }
 
@@ -272,10 +265,20 @@ impl Store {
         let (bytes, many_took, one_took) = measured.await.map_err(failed)?;
         let cpu = members.cpu().saturating_sub(cpu);
         let ms = |took: Duration| took.as_secs_f64() * 1e3;
-        figures.push(("memory of the watches", "MiB", mib(bytes), Target::AtMost(0.5)));
-        figures.push(("an event on each watched key", "ms", ms(many_took), Target::AtMost(0.5)));
-        figures.push(("an event on one key for all", "ms", ms(one_took), Target::AtMost(0.5)));
-        figures.push(("processors for both", "s", cpu.as_secs_f64(), Target::AtMost(0.5)));
+        figures.push(("memory of the watches".into(), "MiB", mib(bytes), Target::AtMost(0.5)));
+        figures.push((
+            "an event on each watched key".into(),
+            "ms",
+            ms(many_took),
+            Target::AtMost(0.5),
+        ));
+        figures.push((
+            "an event on one key for all".into(),
+            "ms",
+            ms(one_took),
+            Target::AtMost(0.5),
+        ));
+        figures.push(("processors for both".into(), "s", cpu.as_secs_f64(), Target::AtMost(0.5)));
         Ok(())
     }
 
@@ -305,9 +308,8 @@ fn nothing() -> impl Future<Output = io::Result<()>> {
 const AT_LEAST: Target = Target::AtLeast(1.0);
 const AT_MOST: Target = Target::AtMost(1.0);
 
-#[expect(clippy::cast_precision_loss, reason = "three digits are wanted")]
 fn mib(bytes: u64) -> f64 {
-    bytes as f64 / f64::from(1 << 20)
+    ratio(bytes, 1 << 20)
 }
 
 /// Waits until a member that was started answers a linearizable read.

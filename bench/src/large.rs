@@ -1,0 +1,227 @@
+//! `raft-bench large`: what a store of gigabytes writes, and how its members catch up.
+//!
+//! Each case has a cluster of its own, first of `raftd` and then of etcd. Values have 16 KiB of
+//! random bytes.
+
+mod writer;
+
+use std::io;
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use raft_api::etcdserverpb::StatusRequest;
+use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use serde_json::json;
+use tokio::runtime::Builder;
+use tokio::time::{sleep, timeout};
+
+use self::writer::Writer;
+use crate::clock::now;
+use crate::conditions::Conditions;
+use crate::error::BenchError;
+use crate::implementation::Peers;
+use crate::members::{Members, Setup};
+use crate::progress::log_progress;
+use crate::report::{Figure, Report, Target};
+use crate::statistics::ratio;
+
+/// Compares stores of 3 to 8 GiB with those of etcd: writes to the disk, and catching up.
+///
+/// Builds `raftd` and etcd if need be. Takes about 40 minutes, 20 GiB of memory and 60 GiB of disk.
+#[derive(Debug, Args)]
+pub(crate) struct Large {
+    /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// The sizes of the stores, in percent of the usual ones. The rates stay the same.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    percent: u64,
+    /// Some of the cases only.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<Case>,
+    #[command(flatten)]
+    setup: Setup,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Case {
+    /// One member has 8 GiB, which are overwritten twice.
+    Overwrites,
+    /// Of three members with 3 GiB, one misses 2 GiB of writes to the same 100 MiB.
+    Absent,
+    /// Two members have 3 GiB and take 10 MiB a second. A third joins, and is killed halfway.
+    Killed,
+    /// One member has 6 GiB. A second joins: without writes, and then beside 24 MB a second.
+    Join,
+}
+
+/// A member that takes longer to catch up counts as one that took this long.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_mins(8);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Large {
+    pub(crate) fn run(&self) -> Result<Report, BenchError> {
+        let conditions = Conditions::observe(&self.setup.dir)?;
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(BenchError::server("start a runtime"))?;
+        let mut rows = Vec::new();
+        for case in if self.only.is_empty() { Case::value_variants() } else { &self.only } {
+            let measure = |name, it: &Path| runtime.block_on(self.measure(*case, name, it));
+            rows.extend(self.setup.in_turn(measure)?);
+        }
+        let (machine, mut conditions) = conditions.json(&Peers::default());
+        conditions["percent"] = json!(self.percent);
+        Ok(Report { rows, machine, conditions, time_line: None })
+    }
+
+    const fn bytes(&self, mib: u64) -> u64 {
+        (mib << 20) * self.percent / 100
+    }
+
+    async fn measure(
+        &self,
+        case: Case,
+        name: &'static str,
+        program: &Path,
+    ) -> Result<Vec<Figure>, BenchError> {
+        let (count, store) = match case {
+            Case::Overwrites => (1, self.bytes(8 << 10)),
+            Case::Absent => (3, self.bytes(3 << 10)),
+            Case::Killed => (2, self.bytes(3 << 10)),
+            Case::Join => (1, self.bytes(6 << 10)),
+        };
+        log_progress(&format!("{name}: {case:?}, writing {} MiB", store >> 20));
+        let dir = &self.setup.dir;
+        // etcd adds no member in the first five seconds otherwise.
+        let flags = |_: &Members| vec!["--strict-reconfig-check=false".to_owned()];
+        let mut members = Members::start_with(name, program, dir, count, flags).await?;
+        let leader = members.leader().await?.place;
+        let channel = members.channel(leader).await.map_err(BenchError::server("serve"))?;
+        let writer = Writer::fill(channel, store).await?;
+        log_progress(&format!("{name}: measuring"));
+        let figures = match case {
+            Case::Overwrites => overwrites(&members, &writer, store).await?,
+            Case::Absent => self.absent(&mut members, &writer, leader).await?,
+            Case::Killed => killed(&mut members, &writer, leader, store).await?,
+            Case::Join => join(&mut members, &writer, store).await?,
+        };
+        Ok(figures
+            .into_iter()
+            .map(|(it, unit, value)| (it.into(), unit, value, Target::None))
+            .collect())
+    }
+
+    async fn absent(
+        &self,
+        members: &mut Members,
+        writer: &Writer,
+        leader: usize,
+    ) -> Result<Found, BenchError> {
+        let place = (leader + 1) % 3;
+        caught_up(members, leader, place).await?;
+        members.stop(place).await;
+        writer.overwrite(self.bytes(100), self.bytes(2 << 10), None).await?;
+        let before = loopback_bytes()?;
+        members.restart(place).await?;
+        let took = caught_up(members, leader, place).await?;
+        Ok(vec![
+            ("a member returns, sent to it", "MiB", ratio(loopback_bytes()? - before, 1 << 20)),
+            ("a member returns, until it has caught up", "s", took),
+        ])
+    }
+}
+
+/// The name, the unit and the value of each figure.
+type Found = Vec<(&'static str, &'static str, f64)>;
+
+async fn overwrites(members: &Members, writer: &Writer, store: u64) -> Result<Found, BenchError> {
+    let (before, mut peak) = (members.written_bytes()?, 0);
+    let mut writing = pin!(writer.overwrite(store, 2 * store, None));
+    loop {
+        peak = peak.max(members.disk_bytes(0));
+        if let Ok(written) = timeout(POLL_INTERVAL, &mut writing).await {
+            break written?;
+        }
+    }
+    let written = members.written_bytes()? - before;
+    Ok(vec![
+        ("overwrites, to the device for each byte", "byte", ratio(written, 2 * store)),
+        ("overwrites, most space on the disk", "MiB", ratio(peak, 1 << 20)),
+    ])
+}
+
+async fn killed(
+    members: &mut Members,
+    writer: &Writer,
+    leader: usize,
+    store: u64,
+) -> Result<Found, BenchError> {
+    let joining = async {
+        let (_, place) = members.add_learner(leader).await?;
+        let began = now();
+        while members.disk_bytes(place) < store / 2 && began.elapsed() < CATCH_UP_TIME_MAX {
+            sleep(POLL_INTERVAL).await;
+        }
+        members.restart(place).await?;
+        caught_up(members, leader, place).await.map(|_| began.elapsed().as_secs_f64())
+    };
+    let took = writer.beside(store, 10 << 20, joining).await?;
+    Ok(vec![("a new member is killed halfway, until it has caught up", "s", took)])
+}
+
+async fn join(members: &mut Members, writer: &Writer, store: u64) -> Result<Found, BenchError> {
+    // Otherwise the newest snapshot would have only a part of the store.
+    writer.overwrite(store, store / 2, None).await?;
+    let (id, place) = members.add_learner(0).await?;
+    let alone = caught_up(members, 0, place).await?;
+    members.remove_last(0, id).await?;
+    log_progress(&format!("{}: {alone:.0} s without writes", members.name));
+    let (before, mut written) = (loopback_bytes()?, writer.written_bytes());
+    let joining = async {
+        let (_, place) = members.add_learner(0).await?;
+        caught_up(members, 0, place).await
+    };
+    let took = writer.beside(store, 24_000_000, joining).await?;
+    written = writer.written_bytes() - written;
+    // Each write passes twice, from the client and to the new member.
+    let sent = (loopback_bytes()? - before).saturating_sub(2 * written);
+    Ok(vec![
+        ("a new member, without writes", "s", alone),
+        ("a new member, beside writes", "s", took),
+        (
+            "a new member, beside writes, sent for each byte of the store",
+            "byte",
+            ratio(sent, store),
+        ),
+    ])
+}
+
+/// Returns the seconds until a member has applied all that the leader had a second earlier.
+async fn caught_up(members: &Members, leader: usize, place: usize) -> Result<f64, BenchError> {
+    let applied = async |place| {
+        let mut client = MaintenanceClient::new(members.channel(place).await?);
+        let status = client.status(StatusRequest {}).await.map_err(io::Error::other)?;
+        Ok::<_, io::Error>(status.get_ref().raft_applied_index)
+    };
+    let began = now();
+    while began.elapsed() < CATCH_UP_TIME_MAX {
+        let goal = applied(leader).await.map_err(BenchError::server("tell its status"))?;
+        sleep(POLL_INTERVAL).await;
+        // A member may not answer before it has caught up.
+        let own = timeout(3 * POLL_INTERVAL, applied(place)).await;
+        if matches!(own, Ok(Ok(index)) if index >= goal) {
+            break;
+        }
+    }
+    Ok(began.elapsed().as_secs_f64())
+}
+
+/// The bytes that all processes have sent to this machine itself.
+fn loopback_bytes() -> Result<u64, BenchError> {
+    let devices = procfs::net::dev_status().map_err(io::Error::other);
+    let devices = devices.map_err(BenchError::server("count the bytes on the network"))?;
+    Ok(devices.get("lo").map_or(0, |it| it.sent_bytes))
+}

@@ -1,0 +1,105 @@
+//! Fills and overwrites a store of large values, and keeps its history short.
+
+use std::cell::Cell;
+use std::io;
+use std::time::Duration;
+
+use raft_api::etcdserverpb::kv_client::KvClient;
+use raft_api::etcdserverpb::{CompactionRequest, PutRequest};
+use raft_api::tonic::transport::Channel;
+use tokio::task::JoinSet;
+use tokio::time::sleep_until;
+
+use crate::clock::now;
+use crate::error::BenchError;
+use crate::payloads::{Values, random};
+
+const VALUE_BYTES: usize = 16 << 10;
+
+/// The most puts at a time.
+const CALLS_MAX: usize = 64;
+
+/// The history is compacted after this many puts, which are 64 MiB.
+const COMPACTION_PUTS: u64 = 4096;
+
+pub(super) struct Writer {
+    kv: KvClient<Channel>,
+    values: Values,
+    /// The puts that have begun.
+    puts: Cell<u64>,
+}
+
+impl Writer {
+    /// Writes each key of a store of this size once.
+    pub(super) async fn fill(channel: Channel, bytes: u64) -> Result<Self, BenchError> {
+        let it = Self { kv: KvClient::new(channel), values: Values::random(), puts: Cell::new(0) };
+        it.write(0..bytes / VALUE_BYTES as u64, None).await?;
+        Ok(it)
+    }
+
+    pub(super) const fn written_bytes(&self) -> u64 {
+        self.puts.get() * VALUE_BYTES as u64
+    }
+
+    /// Writes `bytes` to random keys of the first `range` bytes of the store, at `rate` bytes a
+    /// second or as fast as possible.
+    pub(super) async fn overwrite(
+        &self,
+        range: u64,
+        bytes: u64,
+        rate: Option<u32>,
+    ) -> Result<(), BenchError> {
+        let ([keys, puts], mut state) = ([range, bytes].map(|it| it / VALUE_BYTES as u64), 1);
+        self.write((0..puts).map(|_| random(&mut state) % keys), rate).await
+    }
+
+    /// Overwrites at this rate until `event` ends.
+    pub(super) async fn beside<T>(
+        &self,
+        range: u64,
+        rate: u32,
+        event: impl Future<Output = Result<T, BenchError>>,
+    ) -> Result<T, BenchError> {
+        tokio::select! {
+            Err(error) = self.overwrite(range, u64::MAX, Some(rate)) => Err(error),
+            result = event => result,
+        }
+    }
+
+    async fn write(
+        &self,
+        keys: impl Iterator<Item = u64>,
+        rate: Option<u32>,
+    ) -> Result<(), BenchError> {
+        let pause = rate.map(|rate| Duration::from_secs(VALUE_BYTES as u64) / rate);
+        let (mut calls, mut due, mut state) = (JoinSet::new(), now(), self.puts.get() + 1);
+        let written = async {
+            for key in keys {
+                if let Some(pause) = pause {
+                    due += pause;
+                    sleep_until(due.into()).await;
+                }
+                if calls.len() >= CALLS_MAX {
+                    calls.join_next().await.transpose()?.transpose()?;
+                }
+                let key = format!("/registry/objects/{key:012}").into();
+                let value = self.values.take(VALUE_BYTES, &mut state);
+                self.puts.set(self.puts.get() + 1);
+                let compacts = self.puts.get().is_multiple_of(COMPACTION_PUTS);
+                let put = PutRequest { key, value, ..PutRequest::default() };
+                calls.spawn(call(self.kv.clone(), put, compacts));
+            }
+            calls.join_all().await.into_iter().collect::<io::Result<()>>()
+        };
+        written.await.map_err(BenchError::server("take all writes"))
+    }
+}
+
+async fn call(mut kv: KvClient<Channel>, put: PutRequest, compacts: bool) -> io::Result<()> {
+    let header = kv.put(put).await.map_err(io::Error::other)?.into_inner().header;
+    if let Some(header) = header.filter(|_| compacts) {
+        let request = CompactionRequest { revision: header.revision, physical: false };
+        kv.compact(request).await.map_err(io::Error::other)?;
+    }
+    Ok(())
+}
