@@ -6,6 +6,8 @@
 //! * A large state is not written again and again: the log may grow to a multiple of the last
 //!   snapshot before the next one (thesis §5.1.3), so that snapshots are a small part of all
 //!   writes. The bound in bytes keeps a restart short.
+//! * The bounds grow with the state while the disk has room. With a fixed one, a follower could
+//!   never fetch a large state before the leader drops the entries after it.
 //! * At most one capture and one fetch run at a time, and the next begins when the log on the disk
 //!   names the last. A trigger that arrives in the meantime is not lost, because it is derived from
 //!   the indexes. That snapshot is taken at whatever index is applied by then, so it may differ
@@ -26,7 +28,7 @@ pub struct SnapshotPolicy {
     /// applied since.
     pub entries: u64,
     /// A snapshot is taken when this many bytes of entries have been applied since the last one, or
-    /// as many as its size if that is larger, at most `pinned_bytes_max`. Default 256 MiB; 0
+    /// as many as its size if that is larger, at most the log's limit below. Default 256 MiB; 0
     /// disables it. A node with one group also takes one when its log has grown on the disk by one
     /// and a half times these bytes, or that size.
     pub bytes: u64,
@@ -38,7 +40,33 @@ pub struct SnapshotPolicy {
     /// catching up after one. Default 1 GiB. A node with many groups has one log for all of them:
     /// before it becomes larger than this, groups that hold old parts of it take a snapshot and
     /// drop them.
+    ///
+    /// The default grows to three times the snapshot while the disk has room for two more
+    /// snapshots and 2 GiB. Any other value is a fixed limit.
     pub pinned_bytes_max: u64,
+}
+
+/// A follower needs the entries from before its fetch, those during the fetch, and those while it
+/// verifies the snapshot. Each part is smaller than the state, if the fetch outruns the writes.
+const PINNED_STATES: u64 = 3;
+
+impl SnapshotPolicy {
+    /// `pinned_bytes_max` for a state of this size, on a disk with this much free space.
+    #[doc(hidden)]
+    pub fn log_bytes_max(&self, state_bytes: u64, free_bytes: u64) -> u64 {
+        // Only a snapshot frees the log, and the state may have doubled since the last one.
+        let has_room = free_bytes / 2 > state_bytes.saturating_add(self.pinned_bytes_max);
+        let grown = if has_room { state_bytes.saturating_mul(PINNED_STATES) } else { 0 };
+        self.pinned_bytes_max.max(grown)
+    }
+}
+
+/// The part of the log that followers still need.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pinned {
+    pub(crate) after: Index,
+    /// The largest snapshot that they were offered, because the state may have shrunk since.
+    pub(crate) offered_bytes: u64,
 }
 
 impl Default for SnapshotPolicy {
@@ -73,6 +101,8 @@ pub(crate) struct Compaction {
     is_fetching: bool,
     /// An installed snapshot that the state machine was not restored from yet.
     restore: Option<Box<SnapshotMeta>>,
+    /// The free space of the disk; zero if the limits are fixed.
+    pub(crate) free_bytes: u64,
 }
 
 /// Approximate number of `marks` for the kept part of the log.
@@ -123,7 +153,7 @@ impl Compaction {
         let needed = if size > SMALL_BYTES { GROWTH.saturating_mul(size) } else { 0 };
         let is_outgrown = self.multiple_bytes >= self.captured_bytes.saturating_add(needed);
         let bytes = self.handed_bytes - self.captured_bytes;
-        let bytes_max = policy.bytes.max(size.min(policy.pinned_bytes_max));
+        let bytes_max = policy.bytes.max(size.min(policy.log_bytes_max(size, self.free_bytes)));
         let crossed = |every: u64| every > 0 && handed.get() / every > covered.get() / every;
         self.is_wanted
             || is_outgrown && crossed(policy.entries)
@@ -222,7 +252,11 @@ mod tests {
     /// Returns the indexes at which a node takes snapshots while it applies entries of 1 KiB to a
     /// state of `state_bytes`.
     fn taken(state_bytes: u64, policy: &SnapshotPolicy) -> Vec<u64> {
-        let mut compaction = Compaction::default();
+        taken_with(0, state_bytes, policy)
+    }
+
+    fn taken_with(free_bytes: u64, state_bytes: u64, policy: &SnapshotPolicy) -> Vec<u64> {
+        let mut compaction = Compaction { free_bytes, ..Compaction::default() };
         let (mut last, mut taken) = (None, Vec::new());
         for index in (1..=100_000).map(Index::new) {
             compaction.handed(index, 1 << 10, policy);
@@ -276,5 +310,15 @@ mod tests {
         };
         let taken = taken(1 << 30, &policy);
         assert_eq!(taken, [10_000, 40_720, 71_440]);
+    }
+
+    #[test]
+    fn the_log_grows_to_the_size_of_the_state_only_while_two_more_snapshots_fit() {
+        let (bytes, pinned_bytes_max) = (10 << 20, 30 << 20);
+        let policy = SnapshotPolicy { entries: 0, bytes, pinned_bytes_max, ..Default::default() };
+        assert_eq!(taken_with(161 << 20, 50 << 20, &policy), [10_240, 61_440]);
+        assert_eq!(taken_with(160 << 20, 50 << 20, &policy), [10_240, 40_960, 71_680]);
+        let limits = [0, 10, 11].map(|mib| policy.log_bytes_max(mib << 20, u64::MAX) >> 20);
+        assert_eq!(limits, [30, 30, 33]);
     }
 }

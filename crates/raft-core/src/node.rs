@@ -111,6 +111,14 @@ impl RaftNode {
         self.finish();
     }
 
+    /// Tells the free space of the disk, which lets [`SnapshotPolicy::pinned_bytes_max`] grow with
+    /// the state. With zero, as at the start, that limit is fixed.
+    ///
+    /// [`SnapshotPolicy::pinned_bytes_max`]: crate::SnapshotPolicy::pinned_bytes_max
+    pub const fn allow_log_growth(&mut self, free_bytes: u64) {
+        self.state.server.compaction.free_bytes = free_bytes;
+    }
+
     /// Selects the commands that a leader accepts although its disk has no room
     /// ([`handle_room`](Self::handle_room)), such as those that free space. The host passes `None`
     /// when the reserve is used up, too.

@@ -25,9 +25,10 @@ use self::candidate::Candidate;
 use self::follower::Follower;
 use self::leader::Leader;
 use self::transition::{Ballot, Transition};
+use crate::compaction::Pinned;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
-use crate::{Index, NodeId, RoleCause, RoleName};
+use crate::{NodeId, RoleCause, RoleName};
 
 /// The role of a node, with the state of that role (§5.1).
 #[derive(Clone, Debug, Hash)]
@@ -50,8 +51,8 @@ impl Role {
         }
     }
 
-    /// The entry after which active followers still need the log.
-    pub(crate) fn pinned(&self, state: &ServerState) -> Option<Index> {
+    /// The part of the log that active followers still need.
+    pub(crate) fn pinned(&self, state: &ServerState) -> Option<Pinned> {
         match self {
             Self::Leader(leader) => leader.pinned(state),
             Self::Follower(_) | Self::Candidate(_) => None,

@@ -33,6 +33,7 @@ use self::progress::{AppendContext, Progress, Step};
 use self::read::{Reader, Reads};
 use self::transfer::Transfer;
 use super::estimate::Estimate;
+use crate::compaction::Pinned;
 use crate::node_map::NodeMap;
 use crate::outbox::Outbox;
 use crate::output::LoadPurpose;
@@ -396,10 +397,12 @@ impl Leader {
         self.maybe_send_timeout_now(state, out);
     }
 
-    /// The entry after which followers that answer still need the log.
-    pub(crate) fn pinned(&self, state: &ServerState) -> Option<Index> {
-        let answers = |progress: &&Progress| progress.is_recently_active(state);
-        self.progress.values().filter(answers).map(Progress::needs_after).min()
+    /// The part of the log that followers which answer still need.
+    pub(crate) fn pinned(&self, state: &ServerState) -> Option<Pinned> {
+        self.progress.values().filter_map(|it| it.pinned(state)).reduce(|one, other| Pinned {
+            after: one.after.min(other.after),
+            offered_bytes: one.offered_bytes.max(other.offered_bytes),
+        })
     }
 
     /// Counts the leader's own write toward the quorum, now that it is durable.

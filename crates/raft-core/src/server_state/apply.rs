@@ -6,7 +6,7 @@ use alloc::boxed::Box;
 use core::mem;
 
 use super::ServerState;
-use crate::compaction::Compaction;
+use crate::compaction::{Compaction, Pinned};
 use crate::log::Cached;
 use crate::outbox::Outbox;
 use crate::output::LoadPurpose;
@@ -115,7 +115,7 @@ impl ServerState {
     pub(crate) fn finish_capture(
         &mut self,
         captured: Captured,
-        pinned: Option<Index>,
+        pinned: Option<Pinned>,
         out: &mut Outbox,
     ) {
         let Some(snapshot) = captured.snapshot else {
@@ -135,12 +135,14 @@ impl ServerState {
     }
 
     /// Drops the log up to a snapshot, except for the configured margin and what is pinned.
-    fn compact_behind(&mut self, snapshot: SnapshotMeta, pinned: Option<Index>) {
+    fn compact_behind(&mut self, snapshot: SnapshotMeta, pinned: Option<Pinned>) {
         let policy = &self.config.snapshots;
         let mut upto = self.compaction.keep_after(snapshot.last_included.index, policy);
-        if let Some(pinned) = pinned.filter(|pinned| *pinned < upto) {
+        if let Some(pinned) = pinned.filter(|pinned| pinned.after < upto) {
             mark!("log-pinned");
-            upto = pinned.max(self.compaction.within(policy.pinned_bytes_max)).min(upto);
+            let state_bytes = snapshot.data_bytes.max(pinned.offered_bytes);
+            let bytes_max = policy.log_bytes_max(state_bytes, self.compaction.free_bytes);
+            upto = pinned.after.max(self.compaction.within(bytes_max)).min(upto);
         }
         self.base = Some(Box::new(self.log.compact(snapshot, upto)));
         self.compaction.forget(self.log.base().index);
@@ -148,10 +150,10 @@ impl ServerState {
 
     /// Drops all of the log that the newest snapshot covers, except for what is pinned. Without
     /// effect while another change of its beginning waits for the disk.
-    pub(crate) fn compact_covered(&mut self, pinned: Option<Index>) {
+    pub(crate) fn compact_covered(&mut self, pinned: Option<Pinned>) {
         let Some(snapshot) = self.log.snapshot().filter(|_| self.base.is_none()) else { return };
         let base = self.log.base().index;
-        if base < snapshot.last_included.index && pinned.is_none_or(|pinned| base < pinned) {
+        if base < snapshot.last_included.index && pinned.is_none_or(|pinned| base < pinned.after) {
             self.compaction.keep_nothing();
             self.compact_behind(snapshot.clone(), pinned);
         }

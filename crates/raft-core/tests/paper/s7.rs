@@ -3,11 +3,11 @@
 //! Deviation: InstallSnapshot offers a snapshot and carries no bytes; the follower fetches it. So
 //! steps 2 to 4 of Figure 13 are the business of the host.
 
-use raft_core::{AppendResult, Index, Notice, Ticket, Violation};
+use raft_core::{AppendResult, ApplyJob, Body, Index, Notice, SnapshotMeta, Ticket, Violation};
 
 use crate::bench::{
-    Bench, append, appends, at, installed, members, n, offer, offered, result_in, to, vote_for_me,
-    vote_in,
+    Bench, append, appends, at, installed, members, n, no_op_for, offer, offered, result_in,
+    snapshot, to, vote_for_me, vote_in,
 };
 
 /// A follower in term 2 with entries of these terms, committed up to `commit`.
@@ -130,6 +130,50 @@ fn s7_a_leader_offers_its_snapshot_when_the_next_entry_is_gone() {
     let heartbeat = appends(&sent).into_iter().find(|(to, _)| *to == n(3));
     let (_, heartbeat) = heartbeat.expect("offers do not replace heartbeats");
     assert!(heartbeat.slice.is_empty());
+}
+
+/// Returns the base of a leader's log after n3 was offered the snapshot of entry 3, which has 1
+/// GiB, was silent for these heartbeats, and the state has shrunk to a few bytes.
+fn base_during_a_long_fetch(free_bytes: u64, silent_rounds: u32) -> u64 {
+    let mut config = Bench::config(1, 3);
+    config.snapshots.pinned_bytes_max = 1;
+    let mut leader = Bench::on_disk(config, Bench::new(3).disk);
+    leader.raft.allow_log_growth(free_bytes);
+    let sent = leader.wins();
+    leader.hears_matched(&no_op_for(&sent, 2));
+    let write = |leader: &mut Bench, tickets: [u64; 2]| {
+        for ticket in tickets {
+            let sent = leader.propose("x", ticket);
+            leader.hears_matched(to(&sent, 2)[0]);
+        }
+    };
+    write(&mut leader, [1, 2]);
+    assert!(leader.raft.capture(leader.now));
+    let Some(ApplyJob::Capture(capture)) = leader.raft.take_apply() else { panic!("no capture") };
+    let small = snapshot(capture.last_included(), capture.membership().clone());
+    let large = SnapshotMeta { data_bytes: 1 << 30, ..small };
+    leader.raft.handle_captured(leader.now, capture.into_captured(large));
+    leader.settle();
+    leader.raft.handle_unreachable(leader.now, n(3));
+    let sent = leader.times_out();
+    assert_eq!(offered(&sent), [at(3, 1)]);
+    let heartbeat = to(&sent, 3).into_iter().find(|it| matches!(it.body, Body::AppendEntries(_)));
+    leader.hears_matched(heartbeat.expect("offers do not replace heartbeats"));
+    for _ in 0..silent_rounds {
+        let sent = leader.times_out();
+        leader.hears_matched(to(&sent, 2)[0]);
+    }
+    write(&mut leader, [3, 4]);
+    leader.takes_a_snapshot();
+    leader.raft.state().log().base().index.get()
+}
+
+#[test]
+fn a_leader_keeps_the_log_for_a_long_fetch_while_its_disk_has_room_and_the_follower_lives() {
+    assert_eq!(base_during_a_long_fetch(3 << 30, 0), 3);
+    assert_eq!(base_during_a_long_fetch(3 << 30, 300), 3, "15 s are a pause");
+    assert_eq!(base_during_a_long_fetch(3 << 30, 340), 5);
+    assert_eq!(base_during_a_long_fetch(2 << 30, 0), 5);
 }
 
 /// Figure 13, step 1: a snapshot of an earlier term is not taken, and its leader learns the term.

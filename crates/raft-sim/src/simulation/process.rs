@@ -263,9 +263,12 @@ impl Simulation {
         let is_empty = restored.last == EntryId::ZERO;
         let config = if is_empty { self.hold_founding(machine, config) } else { config };
         let now = self.machines[machine].clock.at(self.now);
-        let raft = RaftNode::new(config, incarnation, restored, now).map_err(|error| {
+        // In half of the runs with a tiny limit of the log, that grows with the state.
+        let free_bytes = config.snapshots.pinned_bytes_max % 2 * u64::MAX;
+        let mut raft = RaftNode::new(config, incarnation, restored, now).map_err(|error| {
             Failure::on_node("recovery", node, format!("{node} does not start: {error}"))
         })?;
+        raft.allow_log_growth(free_bytes);
         let process = Process {
             raft,
             conduct,

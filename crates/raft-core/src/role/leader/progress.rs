@@ -14,6 +14,7 @@ use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use super::health::Health;
+use crate::compaction::Pinned;
 use crate::identity::report::Readmission;
 use crate::log::Cached;
 use crate::server_state::ServerState;
@@ -64,12 +65,17 @@ pub(crate) struct Progress {
     round_offered: Round,
     /// The last entry of the snapshot that was offered, while one is being installed.
     offered: Index,
+    /// The size of the last snapshot that was offered.
+    offered_bytes: u64,
     /// Whether the follower has not been sent the leader's report yet.
     pub(super) is_new: bool,
     pub(super) health: Health,
     /// Set if the disk of the follower went back.
     pub(super) readmission: Option<Readmission>,
 }
+
+/// A follower that fetches a snapshot may be silent for about as long as the fetch takes.
+const BYTES_FOR_A_SILENT_SECOND: u64 = 64 << 20;
 
 /// The state at a heartbeat with entries in flight, from which later heartbeats detect their loss.
 #[derive(Clone, Copy, Debug, Hash)]
@@ -148,6 +154,7 @@ impl Progress {
             watch: None,
             round_offered: Round::ZERO,
             offered: Index::ZERO,
+            offered_bytes: 0,
             is_new: true,
             health: Health::default(),
             readmission: None,
@@ -364,6 +371,7 @@ impl Progress {
         // there on.
         if self.offered == Index::ZERO {
             self.offered = snapshot.last_included.index;
+            self.offered_bytes = snapshot.data_bytes;
         }
         Step::Offer(InstallSnapshot { snapshot, round: context.round })
     }
@@ -395,13 +403,18 @@ impl Progress {
         }
     }
 
-    /// The index after which this follower needs entries: what it has, or what it will have when
-    /// the snapshot it fetches is installed.
-    pub(crate) fn needs_after(&self) -> Index {
-        match self.mode {
+    /// The entries that this follower needs, unless it is silent: those after what it has, or will
+    /// have when the snapshot it fetches is installed.
+    pub(crate) fn pinned(&self, state: &ServerState) -> Option<Pinned> {
+        let after = match self.mode {
             ProgressMode::Snapshot => self.offered.max(self.match_index),
             ProgressMode::Probe | ProgressMode::Replicate => self.match_index,
-        }
+        };
+        // A short pause must not cost a long fetch.
+        let pause_max = Duration::from_secs(self.offered_bytes / BYTES_FOR_A_SILENT_SECOND);
+        let has_paused = self.heard.is_some_and(|heard| state.now.since(heard) < pause_max);
+        (has_paused || self.is_recently_active(state))
+            .then_some(Pinned { after, offered_bytes: self.offered_bytes })
     }
 
     /// Packs entries from `next_index` on and counts them as sent.
