@@ -56,6 +56,12 @@ pub trait ChunkStore: Send + Sync {
     ///
     /// [`SnapshotError::Gone`] if this node does not hold that snapshot, or it has no such chunk.
     fn chunk(&self, group: GroupId, id: SnapshotId, number: u32) -> Result<Chunk, SnapshotError>;
+
+    /// The bytes that this node has written to its log since its start. A transport that limits
+    /// the rate of snapshots keeps them faster than that. It does not block.
+    fn log_bytes_written(&self) -> u64 {
+        0
+    }
 }
 
 /// Receives the chunks of one snapshot in any order, and publishes it when it is complete.

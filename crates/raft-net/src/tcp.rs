@@ -112,7 +112,8 @@ pub struct TcpConfig {
     /// than reading a chunk from disk, or writing and syncing it. Default 10 s.
     pub fetch_idle_max: Duration,
     /// Total rate limit for serving snapshots, in bytes per second. Zero is unlimited. Default 64
-    /// MiB, about half of a gigabit network.
+    /// MiB, about half of a gigabit network. The default, and no other value, rises for each
+    /// transfer by twice the rate at which this node writes its log, so that transfers outrun that.
     pub fetch_bytes_per_second_max: u64,
     /// Maximum number of snapshot transfers served at a time; further requests are refused as busy.
     /// Each transfer holds one chunk in memory. Default 4.
@@ -138,7 +139,7 @@ impl Default for TcpConfig {
             redial_min: Duration::from_millis(20),
             redial_max: Duration::from_secs(1),
             fetch_idle_max: Duration::from_secs(10),
-            fetch_bytes_per_second_max: 64 << 20,
+            fetch_bytes_per_second_max: snapshot_server::DEFAULT_RATE,
             serves_max: 4,
             strangers: UnknownPeerPolicy::Welcome,
             protection: Protection::ThisMachine,

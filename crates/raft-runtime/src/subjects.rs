@@ -61,6 +61,7 @@ pub mod monitoring {
     pub use crate::host::monitoring::GroupEvents;
     pub use crate::metrics::Metrics;
     pub use crate::metrics::families::{Family, FamilyKind, Sample};
+    pub use crate::telemetry::catch_up::{CatchUp, CatchUpStep};
     pub use crate::telemetry::event_log::{EVENTS_MAX, Event, EventRecord, GroupEvent};
     pub use crate::telemetry::histogram::DurationStats;
     pub use crate::telemetry::traces::{Stage, TraceId};

@@ -463,6 +463,10 @@ impl Storage for FileStorage {
         self.has_part_of_reserve(1)
     }
 
+    fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes(&self.root.join("wal")).ok()
+    }
+
     fn has_reserve(&self) -> bool {
         self.has_part_of_reserve(RESERVE_KEPT_SHARE)
     }

@@ -104,8 +104,8 @@ pub use self::identify::{IdentifyError, identify};
 pub use self::log_state::LogState;
 pub use self::memory::MemoryStorage;
 pub use self::snapshot::{
-    NewestSnapshot, Receiver, SnapshotCompression, SnapshotManager, SnapshotStats, SnapshotWork,
-    read_ahead,
+    Incoming, NewestSnapshot, Receiver, SnapshotCompression, SnapshotManager, SnapshotStats,
+    SnapshotWork, read_ahead,
 };
 pub use self::storage::{
     DOUBLING_BUCKETS, SYNC_BUCKETS, Storage, StorageStats, SyncMode, SyncStats, Written, write,

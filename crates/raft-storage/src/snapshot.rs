@@ -15,6 +15,7 @@ mod ahead;
 mod compression;
 mod files;
 mod hash;
+mod incoming;
 mod manifest;
 mod receive;
 mod stats;
@@ -22,6 +23,7 @@ mod stats;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -35,6 +37,7 @@ pub use self::compression::SnapshotCompression;
 use self::compression::decompress;
 pub(crate) use self::files::Cache;
 use self::files::{Writer, failed, read_file, read_verified, write_file};
+pub use self::incoming::Incoming;
 use self::manifest::{ChunkMeta, Manifest};
 pub use self::receive::Receiver;
 pub use self::stats::{NewestSnapshot, SnapshotStats, SnapshotWork};
@@ -59,6 +62,7 @@ pub struct SnapshotManager {
     /// first.
     names: Mutex<Names>,
     state: Mutex<State>,
+    log_bytes_written: AtomicU64,
 }
 
 /// Which builds and receivers may give the files of each group their final names.
@@ -81,6 +85,8 @@ struct State {
     fetched: BTreeMap<GroupId, SnapshotId>,
     /// Names of damaged snapshots, with the reason.
     damaged: BTreeMap<String, String>,
+    /// The progress of the last fetch of each group.
+    incoming: BTreeMap<GroupId, Incoming>,
     stats: SnapshotStats,
 }
 
@@ -146,9 +152,8 @@ impl SnapshotManager {
         directory: impl Into<PathBuf>,
     ) -> Result<Self, SnapshotError> {
         let directory = directory.into();
-        let (names, state) = (Mutex::default(), Mutex::default());
-        let compression = SnapshotCompression::default();
-        let manager = Self { disk, directory, compression, names, state };
+        let (compression, names, state, log_bytes_written) = Default::default();
+        let manager = Self { disk, directory, compression, names, state, log_bytes_written };
         manager.create_directory()?;
         for path in manager.list()? {
             if path.extension().is_some_and(|extension| extension == "manifest") {
@@ -240,6 +245,24 @@ impl SnapshotManager {
         }
     }
 
+    /// The size of the largest state that has a snapshot here.
+    #[doc(hidden)]
+    pub fn largest_bytes(&self) -> u64 {
+        self.state().published.values().map(|it| it.manifest.data_bytes()).max().unwrap_or(0)
+    }
+
+    /// The free space of the disk, if that is known.
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes(&self.directory).ok()
+    }
+
+    /// Sets the result of [`ChunkStore::log_bytes_written`].
+    #[doc(hidden)]
+    pub fn note_log_bytes_written(&self, bytes: u64) {
+        self.log_bytes_written.store(bytes, Ordering::Relaxed);
+    }
+
     /// Records when work on a snapshot began and ended, by the clock of the host: storage has none.
     pub fn note_work(
         &self,
@@ -316,6 +339,7 @@ impl SnapshotManager {
         state.named.remove(&group);
         state.built.remove(&group);
         state.fetched.remove(&group);
+        state.incoming.remove(&group);
         state.damaged.retain(|name, _| !is_own(name));
         drop(state);
         let mut files = self.list()?;
@@ -693,6 +717,10 @@ impl ChunkStore for SnapshotManager {
         self.state().stats.chunks_served += 1;
         Ok(Chunk::new(number, bytes))
     }
+
+    fn log_bytes_written(&self) -> u64 {
+        self.log_bytes_written.load(Ordering::Relaxed)
+    }
 }
 
 /// The data of a snapshot for a state machine.
@@ -711,6 +739,8 @@ impl SnapshotSource for Source {
         let position = self.next;
         self.next += 1;
         let stored = self.manager.read_chunk(&self.published, self.id, position)?;
+        let (group, len) = (self.published.manifest.group, stored.len() as u64);
+        self.manager.note_incoming(group, self.id, |it| it.loaded += len);
         let raw = decompress(stored, self.published.manifest.chunks[position]);
         raw.map(Some).map_err(SnapshotError::Malformed)
     }

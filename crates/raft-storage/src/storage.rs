@@ -129,6 +129,13 @@ pub trait Storage: Send {
         true
     }
 
+    /// The free space where the log is; `None` for the disk of the snapshots. The log of a large
+    /// state grows only while both have enough
+    /// ([`RaftNode::allow_log_growth`](raft_core::RaftNode::allow_log_growth)).
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether there is space for the few commands that an application needs on a disk without
     /// room ([`RaftNode::reserve_for`](raft_core::RaftNode::reserve_for)).
     fn has_reserve(&self) -> bool {
@@ -250,6 +257,10 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 
     fn has_room(&self) -> bool {
         (**self).has_room()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        (**self).free_bytes()
     }
 
     fn has_reserve(&self) -> bool {

@@ -86,6 +86,11 @@ pub enum Trouble {
         /// What differs, and the remedy.
         reason: String,
     },
+    /// This replica is behind its leader, and will stay so. Only a host can find that out.
+    CannotCatchUp {
+        /// The cause and the remedy.
+        reason: String,
+    },
 }
 
 /// Which log a replica has, and how much of it.
@@ -148,6 +153,7 @@ impl Trouble {
         "unreadable_snapshot",
         "state_machine_hangs",
         "other_state",
+        "cannot_catch_up",
     ];
 
     /// The replica that the trouble names, which is this one for `None`.
@@ -164,6 +170,7 @@ impl Trouble {
             | Self::Behind { .. }
             | Self::UnreadableSnapshot { .. }
             | Self::StateMachineHangs
+            | Self::CannotCatchUp { .. }
             | Self::Removed => None,
         }
     }
@@ -183,6 +190,7 @@ impl Trouble {
             Self::UnreadableSnapshot { .. } => 9,
             Self::StateMachineHangs => 10,
             Self::OtherState { .. } => 11,
+            Self::CannotCatchUp { .. } => 12,
         }]
     }
 }
@@ -249,6 +257,7 @@ impl fmt::Display for Trouble {
                  one if the call does not end",
             ),
             Self::OtherState { peer, reason } => write!(f, "this node and {peer} differ: {reason}"),
+            Self::CannotCatchUp { reason } => write!(f, "this node cannot catch up: {reason}"),
             Self::Removed => f.write_str("this node was removed from its group"),
         }
     }

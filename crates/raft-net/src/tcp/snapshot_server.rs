@@ -7,6 +7,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -258,6 +259,8 @@ impl Transfer {
     ) -> Result<(), TransferClosed> {
         let rate = &self.local.snapshot_server.rate;
         for slice in out.chunks(rate.slice_bytes()) {
+            let written = self.local.snapshot_server.store().map_or(0, |it| it.log_bytes_written());
+            rate.outrun(written, self.local.snapshots.lock().serving);
             if let Some(turn) = rate.turn(now(), slice.len()) {
                 sleep_until(turn).await;
             }
@@ -290,7 +293,11 @@ struct RateLimiter {
     bytes_per_second: u64,
     /// The time at which the bytes granted so far are used up.
     paid: Mutex<Option<Instant>>,
+    /// The bytes that the log had got at the last slice.
+    log_bytes: AtomicU64,
 }
+
+pub(super) const DEFAULT_RATE: u64 = 64 << 20;
 
 /// Burst that compensates for coarse timers.
 const BURST: Duration = Duration::from_millis(50);
@@ -303,7 +310,7 @@ const SLICES_PER_SECOND: u64 = 10;
 
 impl RateLimiter {
     const fn new(bytes_per_second: u64) -> Self {
-        Self { bytes_per_second, paid: Mutex::new(None) }
+        Self { bytes_per_second, paid: Mutex::new(None), log_bytes: AtomicU64::new(0) }
     }
 
     fn slice_bytes(&self) -> usize {
@@ -312,6 +319,17 @@ impl RateLimiter {
             rate => (rate / SLICES_PER_SECOND).clamp(1, SLICE_BYTES_MAX),
         };
         usize::try_from(bytes).expect("64 KiB fit into memory")
+    }
+
+    /// Grants each transfer two bytes for each new byte of the log, unless the user chose the rate.
+    fn outrun(&self, log_bytes: u64, transfers: u64) {
+        let before = self.log_bytes.fetch_max(log_bytes, Ordering::Relaxed);
+        if self.bytes_per_second == DEFAULT_RATE {
+            let bytes = log_bytes.saturating_sub(before).saturating_mul(2 * transfers);
+            let granted = Duration::from_micros(bytes.saturating_mul(1_000_000) / DEFAULT_RATE);
+            let mut paid = self.paid.lock();
+            *paid = paid.and_then(|paid| paid.checked_sub(granted));
+        }
     }
 
     /// The time at which `bytes` can be written; `None` for immediately.
@@ -331,6 +349,19 @@ impl RateLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_default_rate_gives_way_to_the_writes() {
+        // For each mebibyte that two transfers send, the log gets an eighth.
+        for (limit, seconds) in [(DEFAULT_RATE, 5), (DEFAULT_RATE + 1, 10)] {
+            let (rate, begin) = (RateLimiter::new(limit), now());
+            let turns = (1..=650).map(|sent| {
+                rate.outrun((1 << 40) + (sent << 17), 2);
+                rate.turn(begin, 1 << 20)
+            });
+            assert_eq!((turns.last().flatten().unwrap() - begin).as_secs(), seconds);
+        }
+    }
 
     /// The total time matches the rate, except for one burst. Pauses do not accumulate, and rate
     /// zero never waits.

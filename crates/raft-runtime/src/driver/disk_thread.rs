@@ -123,6 +123,7 @@ impl Disk {
             has_reserve: AtomicBool::new(true),
             state: Arc::new(DiskState {
                 has_room: AtomicBool::new(true),
+                growth_bytes: AtomicU64::new(0),
                 stats: Mutex::new(storage.stats()),
                 moved: Mutex::default(),
             }),
@@ -135,6 +136,7 @@ impl Disk {
             transport,
             clock,
             next_space_check: (Time::ZERO, 0),
+            next_growth_check: Time::ZERO,
             log_limit,
         });
         let worker = if is_inline {
@@ -305,6 +307,7 @@ struct Worker {
     clock: Clock,
     /// The time, and the count of written bytes, at which the free space is checked next.
     next_space_check: (Time, u64),
+    next_growth_check: Time,
     log_limit: LogLimit,
 }
 
@@ -370,6 +373,11 @@ impl Worker {
     fn check_free_space(&mut self) -> Duration {
         let now = self.clock.now();
         let written = self.storage.stats().bytes_written;
+        self.snapshots.manager.note_log_bytes_written(written);
+        if now >= self.next_growth_check {
+            self.next_growth_check = now.after(SPACE_CHECK_INTERVAL);
+            self.check_growth();
+        }
         let (due_at, due_bytes) = self.next_space_check;
         if now < due_at && written < due_bytes {
             return due_at.since(now);
@@ -384,6 +392,15 @@ impl Worker {
             self.registry.broadcast(|| Input::DiskRoom(has_room));
         }
         if has_room { IDLE } else { FULL_CHECK_INTERVAL }
+    }
+
+    /// Lets the limit of the log follow the state and the free space.
+    fn check_growth(&mut self) {
+        let (manager, state) = (&self.snapshots.manager, &self.shared.state);
+        let known = manager.free_bytes().into_iter().chain(self.storage.free_bytes());
+        let free_bytes = known.min().filter(|_| state.has_room()).unwrap_or(0);
+        let growth_bytes = self.log_limit.grow(manager.largest_bytes(), free_bytes);
+        state.growth_bytes.store(growth_bytes, Ordering::Relaxed);
     }
 
     /// Does a job; `false` after `Stop`.

@@ -7,6 +7,7 @@
 //!
 //! The loop is a task on the node's tokio runtime (`executor.rs`).
 
+mod catch_up;
 mod log_growth;
 mod newcomer;
 mod pause;
@@ -303,6 +304,7 @@ impl GroupLoop {
             Input::Met(peer, likeness) => self.met(now, peer, likeness)?,
             Input::MetLeader(peer, likeness) => self.met_leader(peer, likeness),
             Input::Compared(trouble) => self.note_comparison(trouble),
+            Input::FetchFailed(reason) => self.watch.catch_up.fetch_failed(now, reason),
             Input::Fetched(fetched) => {
                 self.node.handle_fetched(now, *fetched);
                 // An installed snapshot may leave nothing to capture for the callers that wait.
@@ -355,6 +357,7 @@ impl GroupLoop {
                 if self.is_paused() && brings_entries(&envelope.message.body) => {}
             TransportEvent::Message { envelope, room } => {
                 let Some(message) = self.screen(envelope.message) else { return };
+                self.note_leader_commit(&message);
                 if room.class() == Class::Bulk {
                     later.push(message);
                 } else {
@@ -489,6 +492,7 @@ impl GroupLoop {
         if let Some(fetch) = self.node.take_fetch() {
             let (from, last_included) = (fetch.from(), fetch.snapshot().last_included);
             self.shared.event_log.record_once(Event::SnapshotFetched { from, last_included });
+            self.watch.catch_up.fetches(self.clock.now(), fetch.snapshot());
             let to = GroupQueue {
                 id: self.group,
                 inputs: Arc::clone(&self.inputs),

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_core::GroupId;
+use raft_core::{GroupId, RaftConfig, SnapshotPolicy};
 use raft_storage::{Storage, StorageError};
 
 use crate::driver::registry::Registry;
@@ -20,6 +20,9 @@ use crate::shared::input::Input;
 pub(crate) struct LogLimit {
     /// The size that the log should not reach.
     bytes_max: u64,
+    /// The policy, if its limit grows with the state.
+    growing: Option<SnapshotPolicy>,
+    is_shared: bool,
     /// Version 0.1 cannot read a log in which entries were moved.
     may_move: bool,
     /// Segments of the log after the last write.
@@ -49,16 +52,31 @@ const MOVES_MAX: usize = 1024;
 const LARGE_SHARE: u64 = 16;
 
 impl LogLimit {
-    pub(crate) const fn new(bytes_max: u64, may_move: bool) -> Self {
+    /// A single group limits its log itself (`group_loop/log_growth.rs`).
+    pub(crate) fn new(config: &RaftConfig, is_shared: bool) -> Self {
+        let policy = config.snapshots;
+        let grows = policy.pinned_bytes_max == SnapshotPolicy::default().pinned_bytes_max;
         Self {
-            bytes_max,
-            may_move,
+            bytes_max: if is_shared { policy.pinned_bytes_max } else { u64::MAX },
+            growing: grows.then_some(policy),
+            is_shared,
+            may_move: is_shared && !config.allows_downgrade(),
             segments: 0,
             requested: BTreeSet::new(),
             working: BTreeSet::new(),
             last: None,
             to_move: Vec::new(),
         }
+    }
+
+    /// Adapts the limit to the largest state and the free space. Returns the free space that the
+    /// groups may count on for their own limits.
+    pub(crate) fn grow(&mut self, state_bytes: u64, free_bytes: u64) -> u64 {
+        let Some(policy) = self.growing else { return 0 };
+        if self.is_shared {
+            self.bytes_max = policy.log_bytes_max(state_bytes, free_bytes);
+        }
+        free_bytes
     }
 
     /// Asks groups to compact if the log is too long. Runs after each write, with the groups that
@@ -134,5 +152,21 @@ impl LogLimit {
             registry.send(*group, Input::Moved { is_large });
         }
         Ok(moved)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_default_limit_grows_with_the_largest_state_and_only_while_the_disk_has_room() {
+        let limits = |pinned_gib: u64, free_gib: u64| {
+            let mut config = RaftConfig::join(1);
+            config.snapshots.pinned_bytes_max = pinned_gib << 30;
+            let mut limit = LogLimit::new(&config, true);
+            [limit.grow(6 << 30, free_gib << 30), limit.bytes_max].map(|it| it >> 30)
+        };
+        assert_eq!([limits(1, 15), limits(1, 14), limits(2, 99)], [[15, 18], [14, 1], [0, 2]]);
     }
 }

@@ -72,6 +72,7 @@ impl Entry {
 /// A warning that all groups of a host would log at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Warning {
+    Behind,
     LateHeartbeats,
     Refused(NodeId),
 }

@@ -214,8 +214,8 @@ impl Worker {
         }
     }
 
-    fn build(&self, build: Build, patience: Option<Duration>) {
-        let Build { to, capture, mut source, effects, .. } = build;
+    fn build(&self, job: Build, patience: Option<Duration>) {
+        let Build { to, capture, mut source, effects, .. } = job;
         let (group, _entered) = (to.id, to.span.clone().entered());
         let began = self.clock.now();
         if let Some(Err(error)) = effects.map(|it| self.manager.store_effects(group, &it)) {
@@ -226,7 +226,7 @@ impl Worker {
             self.manager.build(group, &capture, &mut source)
         };
         let built = if let Some((pool, at_first)) = &self.pool {
-            let patience = patience.unwrap_or(PATIENCE_MAX.min(*at_first));
+            let patience = patience.unwrap_or_else(|| PATIENCE_MAX.min(*at_first));
             let mut source = IsolatedSource::start(source, to.clone(), pool, patience);
             let built = write(&mut source);
             if source.is_late {
@@ -288,6 +288,7 @@ impl Worker {
             }
             Err(error) => {
                 tracing::error!(%error, "cannot receive a snapshot");
+                to.inputs.push(Input::FetchFailed(error.to_string()));
                 to.inputs.push(Input::Fetched(Box::new(fetch.into_failed())));
                 false
             }
@@ -357,6 +358,7 @@ impl ChunkSink for Sink {
             }
             Err(reason) => {
                 tracing::warn!(%upto, reason, "snapshot fetch interrupted; it will be continued");
+                to.inputs.push(Input::FetchFailed(reason));
                 fetch.into_failed()
             }
         };

@@ -22,6 +22,7 @@ use crate::metrics::Metrics;
 use crate::shared::input::{Input, Inspect};
 use crate::shared::input_queue::Request;
 use crate::shared::pending::{Refusal, RequestResult, Response};
+use crate::telemetry::catch_up::CatchUp;
 use crate::telemetry::event_log::EventRecord;
 
 /// The consistency of a read.
@@ -441,6 +442,12 @@ impl Raft {
     /// metric `raft_trouble`.
     pub fn troubles(&self) -> Vec<Trouble> {
         self.node.shared.troubles()
+    }
+
+    /// How far this node is with catching up, while it fetches a snapshot or is more than two
+    /// seconds behind its leader. If it cannot finish, it has [`Trouble::CannotCatchUp`].
+    pub fn catch_up_progress(&self) -> Option<CatchUp> {
+        *self.node.shared.health.catch_up.lock()
     }
 
     /// Why this node cannot get an answer from its group, if that is known.

@@ -98,12 +98,7 @@ impl Resources {
             registry.wakes.get_or_init(|| Wakes::new(executor.handle().clone()));
         }
         let access = SnapshotAccess { manager: Arc::clone(&opened.manager), jobs: Jobs::new() };
-        let log_limit = if registry.is_host {
-            LogLimit::new(config.snapshots.pinned_bytes_max, !config.allows_downgrade())
-        } else {
-            // A single group limits its log itself (`group_loop/log_growth.rs`).
-            LogLimit::new(u64::MAX, false)
-        };
+        let log_limit = LogLimit::new(config, registry.is_host);
         let disk = Disk::start(
             storage,
             Arc::clone(&registry),
@@ -146,7 +141,7 @@ impl Resources {
         let (shared, status) = share(&node, &applier, settings, self.stages.clone(), event_log);
         shared.health.fingerprints.lock().extend(first_fingerprint.map(|it| (FIRST.index, it)));
         let newcomer = Newcomer::new(&node, settings.types.is_some(), first_fingerprint);
-        let watch = Watch::new(&applier, settings.operation_timeout, newcomer);
+        let watch = Watch::new(&applier, settings.operation_timeout, newcomer, Arc::clone(manager));
         let (ended_sender, ended) = watch::channel(None);
         let running = self.running((&group, &applier), &shared, ended, settings, types);
         let application = Application::new(

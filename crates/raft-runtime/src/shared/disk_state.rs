@@ -1,7 +1,7 @@
 //! What the disk thread publishes about the storage, so that metrics never wait for a write.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use raft_core::GroupId;
 use raft_storage::StorageStats;
@@ -11,6 +11,8 @@ use crate::lock::Mutex;
 /// The state of the storage after its last write or check.
 pub(crate) struct DiskState {
     pub(crate) has_room: AtomicBool,
+    /// The free space that the limit of the log may count on; zero if that limit is fixed.
+    pub(crate) growth_bytes: AtomicU64,
     pub(crate) stats: Mutex<StorageStats>,
     /// The groups whose entries were moved to the end of the log, with their bytes.
     pub(crate) moved: Mutex<BTreeMap<GroupId, u64>>,

@@ -8,6 +8,7 @@ use tokio::sync::{Notify, watch};
 use crate::lock::Mutex;
 use crate::shared::admission::Admission;
 use crate::shared::pending::Tickets;
+use crate::telemetry::catch_up::CatchUp;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::stages::StageTimes;
 
@@ -52,6 +53,7 @@ pub(crate) struct Health {
     pub(crate) unhealthy: Mutex<Vec<NodeId>>,
     /// The last fingerprints of the state, ascending.
     pub(crate) fingerprints: Mutex<Vec<(Index, u64)>>,
+    pub(crate) catch_up: Mutex<Option<CatchUp>>,
     /// The troubles that the application has found.
     pub(crate) reported: Mutex<Vec<Trouble>>,
 }

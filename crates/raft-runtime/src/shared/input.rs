@@ -47,6 +47,8 @@ pub(crate) enum Input {
     Met(NodeId, Likeness),
     /// What a member has found out about a leader whose entries it takes in any case.
     MetLeader(NodeId, Likeness),
+    /// Why the fetch has failed whose receipt follows.
+    FetchFailed(String),
     /// The leader has the same fingerprint, or with a trouble another one.
     Compared(Option<Box<Trouble>>),
     Fetched(Box<Fetched>),

@@ -19,7 +19,7 @@ use super::compression::decompress;
 use super::files::{PeriodicSync, failed, read_file, read_verified, write_file};
 use super::hash::Sha256;
 use super::manifest::Manifest;
-use super::{Names, SnapshotManager, name};
+use super::{Incoming, Names, SnapshotManager, name};
 use crate::disk::{DiskFile, OpenMode};
 use crate::file::write_all;
 
@@ -103,8 +103,20 @@ impl Receiver {
         let disk = self.manager.disk.as_ref();
         let Ok(bytes) = read_file(disk, &self.path("manifest.part")) else { return };
         let Ok(manifest) = self.checked(&bytes) else { return };
-        self.partial = self.open_partial(manifest, bytes).ok();
-        self.manager.state().stats.chunks_resumed += u64::from(self.partial.is_some());
+        if let Ok(partial) = self.open_partial(manifest, bytes) {
+            self.take(partial);
+            self.manager.state().stats.chunks_resumed += 1;
+        }
+    }
+
+    fn take(&mut self, partial: PartialSnapshot) {
+        let len = |number: &u32| u64::from(partial.manifest.chunks[*number as usize - 1].len);
+        let total = partial.manifest.stored_bytes();
+        let received = total - partial.missing.iter().map(len).sum::<u64>();
+        let (id, free_bytes) = (self.meta.id, self.manager.free_bytes().unwrap_or(u64::MAX));
+        let incoming = Incoming { id, total, received, free_bytes, ..Incoming::default() };
+        self.manager.state().incoming.insert(self.group, incoming);
+        self.partial = Some(partial);
     }
 
     /// Opens or creates the data file, and finds out which chunks are missing or do not match the
@@ -185,7 +197,7 @@ impl Receiver {
         write_file(self.manager.disk.as_ref(), &self.path("manifest.part"), &bytes)?;
         let partial = self.open_partial(manifest, bytes)?;
         drop(names);
-        self.partial = Some(partial);
+        self.take(partial);
         Ok(())
     }
 
@@ -227,6 +239,8 @@ impl Receiver {
         let mut is_decompressed = true;
         for chunk_meta in &manifest.chunks {
             let stored = read_verified(file.as_ref(), &data, *chunk_meta)?;
+            let len = u64::from(chunk_meta.len);
+            self.manager.note_incoming(self.group, self.meta.id, |it| it.verified += len);
             match decompress(stored, *chunk_meta) {
                 Ok(raw) => hasher.update(&raw),
                 Err(_) => is_decompressed = false,
@@ -311,6 +325,10 @@ impl ChunkSink for Receiver {
             return Err(error);
         }
         partial.missing.remove(&number);
+        let free_bytes = self.manager.free_bytes().unwrap_or(u64::MAX);
+        self.manager.note_incoming(self.group, self.meta.id, |it| {
+            (it.received, it.free_bytes) = (it.received + u64::from(chunk_meta.len), free_bytes);
+        });
         self.manager.state().stats.chunks_received += 1;
         Ok(())
     }

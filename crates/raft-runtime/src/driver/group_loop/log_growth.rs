@@ -3,6 +3,8 @@
 //! The core counts the bytes of entries, but each sync takes a whole page. Small commands that come
 //! one by one take ten times their size, and would fill the disk before a snapshot is due.
 
+use std::sync::atomic::Ordering;
+
 use raft_core::{Index, SnapshotMeta, Time};
 
 use super::GroupLoop;
@@ -33,8 +35,10 @@ struct LogExtent<'a> {
 }
 
 impl GroupLoop {
-    /// Takes a snapshot if the log has grown too large on the disk.
+    /// Tells the core how far the log may grow, and takes a snapshot if it is too large on the
+    /// disk.
     pub(super) fn limit_log(&mut self, now: Time) {
+        self.node.allow_log_growth(self.disk.state().growth_bytes.load(Ordering::Relaxed));
         let Some(growth) = &mut self.log_growth else { return };
         let state = self.node.state();
         let log = LogExtent {

@@ -1,15 +1,17 @@
 //! Watches for a replica that cannot serve: it was removed, or its state machine hangs, is of
 //! another history or gives snapshots that cannot be read.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_core::{Index, ReadMode, Time, Trouble};
-use raft_storage::Applier;
+use raft_storage::{Applier, SnapshotManager};
 
 use super::{GroupLoop, Newcomer};
 use crate::driver::apply;
 use crate::shared::pending::Refusal;
+use crate::telemetry::catch_up::Tracker;
 
 /// What the main loop knows about its state machine.
 pub(crate) struct Watch {
@@ -24,6 +26,10 @@ pub(crate) struct Watch {
     pub(super) newcomer: Option<Box<Newcomer>>,
     /// Set while the last fingerprint differs from that of the leader.
     differs: Option<Box<Trouble>>,
+    pub(super) catch_up: Tracker,
+    /// When the progress was last logged, or the replica fell behind.
+    pub(super) logged_at: Option<Time>,
+    pub(super) snapshots: Arc<SnapshotManager>,
 }
 
 impl Watch {
@@ -31,6 +37,7 @@ impl Watch {
         applier: &Applier,
         patience: Duration,
         newcomer: Option<Box<Newcomer>>,
+        snapshots: Arc<SnapshotManager>,
     ) -> Self {
         Self {
             needs_read_index: applier.unconfirmed().is_some(),
@@ -39,6 +46,9 @@ impl Watch {
             seen: None,
             newcomer,
             differs: None,
+            catch_up: Tracker::new(),
+            logged_at: None,
+            snapshots,
         }
     }
 }
@@ -89,6 +99,7 @@ impl GroupLoop {
         let members = self.node.state().membership();
         troubles.extend(self.watch.newcomer.iter().flat_map(|it| it.troubles(members)));
         troubles.extend(self.watch.differs.as_deref().cloned());
+        troubles.extend(self.review_catch_up(now));
         let unreadable = self.watch.unreadable.clone();
         troubles.extend(unreadable.map(|reason| Trouble::UnreadableSnapshot { reason }));
         let Watch { seen, patience, .. } = &mut self.watch;

@@ -1,0 +1,37 @@
+//! How far the snapshot of a peer has come on its way into the state machine.
+
+use raft_core::{GroupId, SnapshotId};
+
+use super::SnapshotManager;
+
+/// The bytes of a snapshot, as they are stored, that have passed each step.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Incoming {
+    pub id: SnapshotId,
+    pub total: u64,
+    pub received: u64,
+    pub verified: u64,
+    pub loaded: u64,
+    /// The free space of the disk at the last chunk, or the last attempt.
+    pub free_bytes: u64,
+}
+
+impl SnapshotManager {
+    /// The progress of a fetch, once it has the manifest.
+    #[doc(hidden)]
+    pub fn incoming(&self, group: GroupId, id: SnapshotId) -> Option<Incoming> {
+        self.state().incoming.get(&group).copied().filter(|it| it.id == id)
+    }
+
+    pub(super) fn note_incoming(
+        &self,
+        group: GroupId,
+        id: SnapshotId,
+        change: impl FnOnce(&mut Incoming),
+    ) {
+        if let Some(incoming) = self.state().incoming.get_mut(&group).filter(|it| it.id == id) {
+            change(incoming);
+        }
+    }
+}
