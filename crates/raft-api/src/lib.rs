@@ -46,6 +46,10 @@ pub use crate::errors::EtcdError;
 /// by themselves. Its value is `true`.
 pub const RETIRE_HEADER: &str = "raftd-retire";
 
+/// The metadata in which the answer to `Maintenance/Status` tells people how far a member is with
+/// catching up. It is not among the `errors`, for which tools replace a member.
+pub const CATCH_UP_HEADER: &str = "raftd-catch-up";
+
 /// The services of the store and their messages.
 #[expect(
     clippy::pedantic,

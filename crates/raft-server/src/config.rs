@@ -123,6 +123,9 @@ pub struct Config {
     pub compacts_to_fit: bool,
     /// Maximum size of the store in bytes; `None` for no limit. Default 2 GiB.
     pub quota: Option<u64>,
+    /// The bytes per second at which this member sends snapshots; zero is unlimited. By default
+    /// the rate follows the writes.
+    pub snapshot_send_rate: Option<u64>,
     /// The compression of the snapshots of this member. Default none.
     pub snapshot_compression: SnapshotCompression,
     /// Largest request of a client, in bytes. Default 1.5 MiB.

@@ -162,6 +162,15 @@ groups:
           summary: "{{ $labels.instance }} of {{ $labels.job }} is empty or behind, and takes no part"
           description: "The member waits for the other initial members, to be readmitted, or for entries that a peer has. Its log says which."
 
+      - alert: RaftMemberCannotCatchUp
+        expr: raft_trouble{kind="cannot_catch_up"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} cannot catch up"
+          description: "The member lacks space, cannot fetch the snapshot, or is slower than the writes. Its log says which."
+
       - alert: RaftMajorityEmpty
         expr: max by (job) (raft_trouble{kind="majority_empty"}) == 1
         labels:

@@ -16,7 +16,7 @@ use crate::commands::member;
 use crate::endpoint::Endpoint;
 use crate::error::CliError;
 use crate::output::responses::{Hashes, Health, Healths, Statuses, alarm_name};
-use crate::output::{Format, Report};
+use crate::output::{Format, Report, eprint_line};
 
 /// Show the status and health of endpoints.
 #[derive(Args, Debug)]
@@ -84,8 +84,17 @@ pub(crate) async fn status(
     args: &StatusArgs,
 ) -> Result<Report, CliError> {
     let Targets { client, mut problems } = targets(client, args.cluster).await?;
-    let statuses = collect_responses(client.each(request_status).await, &mut problems);
-    Ok(Report::with_problems(&Statuses(statuses), format, problems))
+    let call = |to: Connection| async move { to.maintenance().status(StatusRequest {}).await };
+    let responses = collect_responses(client.each(call).await, &mut problems);
+    let statuses = responses.into_iter().map(|(endpoint, response)| {
+        if let Some(Ok(text)) =
+            response.metadata().get(raft_api::CATCH_UP_HEADER).map(|it| it.to_str())
+        {
+            eprint_line(format_args!("{endpoint} is catching up, {text}"));
+        }
+        (endpoint, response.into_inner())
+    });
+    Ok(Report::with_problems(&Statuses(statuses.collect()), format, problems))
 }
 
 /// Returns the responses with their endpoints, and adds the failures to `problems`.
@@ -101,10 +110,6 @@ pub(crate) fn collect_responses<T>(
         }
     }
     answers
-}
-
-async fn request_status(to: Connection) -> Result<raft_api::etcdserverpb::StatusResponse, Status> {
-    to.maintenance().status(StatusRequest {}).await.map(Response::into_inner)
 }
 
 async fn hash(

@@ -46,7 +46,7 @@ impl Maintenance for Api {
         let refused = refused.map(|sentence| format!("refused by a peer: {sentence}"));
         let errors = no_leader.into_iter().chain(unsynced).chain(alarms).chain(refused);
         let errors = errors.chain(member.trouble_messages());
-        Ok(Response::new(pb::StatusResponse {
+        let mut response = Response::new(pb::StatusResponse {
             header: member.header(store.revision),
             version: ETCD_VERSION.to_owned(),
             db_size: size,
@@ -60,7 +60,11 @@ impl Maintenance for Api {
             storage_version: crate::config::STORAGE_VERSION.to_owned(),
             db_size_quota: i64::try_from(member.config.quota.unwrap_or(0)).unwrap_or(i64::MAX),
             downgrade_info: Some(member.downgrade_info()),
-        }))
+        });
+        if let Some(Ok(text)) = member.raft.catch_up_progress().map(|it| it.to_string().parse()) {
+            response.metadata_mut().insert(raft_api::CATCH_UP_HEADER, text);
+        }
+        Ok(response)
     }
 
     async fn alarm(

@@ -67,6 +67,8 @@ fn derived(name: &str, config: &Config) -> Option<String> {
         "self-signed-cert-validity" => config.ports.self_signed.first()?.years.to_string(),
         "snapshot-count" => config.snapshot_count.to_string(),
         "snapshot-catchup-entries" => config.snapshot_catchup_entries.to_string(),
+        "snapshot-send-rate" if config.snapshot_send_rate? == 0 => NO_LIMIT.to_owned(),
+        "snapshot-send-rate" => config.snapshot_send_rate?.to_string(),
         "sync-mode" => config.sync_mode.name().to_owned(),
         "auto-compaction-retention" => {
             let kept = match config.retention {

@@ -95,6 +95,13 @@ fn preferred_leaders_are_names_or_ids() {
     assert_eq!((config.trace_one_in, good(&[]).trace_one_in), (1000, 0));
 }
 
+#[test]
+fn snapshots_are_sent_at_a_rate_that_follows_the_writes_unless_a_number_is_given() {
+    let rate = |text| good(&[&format!("--snapshot-send-rate={text}")]).snapshot_send_rate;
+    assert_eq!(good(&[]).snapshot_send_rate, None);
+    assert_eq!(["auto", "0", "1048576"].map(rate), [None, Some(0), Some(1 << 20)]);
+}
+
 /// Snapshots are compressed only if that is configured.
 #[test]
 fn only_a_flag_compresses_snapshots() {

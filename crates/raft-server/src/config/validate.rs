@@ -72,9 +72,9 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         snapshot_count: snapshot_count(&mut parsed),
         snapshot_catchup_entries: catchup_entries(&mut parsed),
         retention: retention(&mut parsed, warnings),
-        compacts_to_fit: parsed.text("auto-compaction-mode") == Some("quota")
-            || parsed.is_on("self-operation"),
+        compacts_to_fit: compacts_to_fit(&parsed),
         quota: quota(&mut parsed),
+        snapshot_send_rate: snapshot_send_rate(&mut parsed),
         snapshot_compression: snapshot_compression(&mut parsed),
         max_request_bytes: max_request_bytes(&mut parsed, warnings),
         max_txn_ops: parsed.number(flag("max-txn-ops"), 128, (1, TXN_OPS_MAX)),
@@ -140,6 +140,15 @@ fn directory(parsed: &Parsed, name: &str) -> Option<PathBuf> {
 fn snapshot_count(parsed: &mut Parsed) -> u64 {
     let count = parsed.number(flag("snapshot-count"), 0, (0, SNAPSHOT_ENTRIES.1));
     if count == 0 { 10_000 } else { count }
+}
+
+fn compacts_to_fit(parsed: &Parsed) -> bool {
+    parsed.text("auto-compaction-mode") == Some("quota") || parsed.is_on("self-operation")
+}
+
+fn snapshot_send_rate(parsed: &mut Parsed) -> Option<u64> {
+    let is_chosen = parsed.text("snapshot-send-rate").is_some_and(|it| it != "auto");
+    is_chosen.then(|| parsed.number(flag("snapshot-send-rate"), 0, (0, 1 << 40)))
 }
 
 fn catchup_entries(parsed: &mut Parsed) -> u64 {

@@ -75,7 +75,9 @@ impl Console {
             return Some(respond(StatusCode::OK, content_type, *content));
         }
         // Answer at once: the page would time out while a member with a trouble waits for a leader.
-        if let Some(refusal) = self.member.refusal_for_trouble().filter(|_| path != "/token") {
+        let refusal = self.member.refusal_for_trouble();
+        let refusal = refusal.or_else(|| self.member.refusal_while_catching_up());
+        if let Some(refusal) = refusal.filter(|_| path != "/token") {
             let (error, code) = (refusal.message(), code_of(&refusal));
             let trouble = error.strip_prefix("etcdserver: ").unwrap_or(error);
             let body = json!({ "error": error, "trouble": trouble }).to_string();

@@ -154,6 +154,18 @@ impl Member {
         is_out.then(|| self.has_no_data())
     }
 
+    /// The progress of a member that serves nothing yet, as an error.
+    pub(crate) fn refusal_while_catching_up(&self) -> Option<Status> {
+        let progress = self.raft.catch_up_progress()?;
+        let text = format!("etcdserver: this member is catching up, {progress}");
+        let serves_nothing = match self.freshness() {
+            Freshness::Empty | Freshness::Excluded => true,
+            Freshness::Behind => !self.catch_up.since_start.initialized(),
+            Freshness::Current | Freshness::Electing | Freshness::CutOff => false,
+        };
+        serves_nothing.then(|| Status::unavailable(text))
+    }
+
     fn own_trouble(&self) -> Option<String> {
         let is_own = |it: &Trouble| it.node().is_none() && *it != Trouble::Removed;
         let own = || self.raft.troubles().into_iter().find(is_own).map(|it| self.message(&it));

@@ -21,6 +21,7 @@ pub(crate) fn transport(
 ) -> TcpTransport {
     let mut listen = addresses(&config.listen_peer_urls).into_iter();
     let first = listen.next().unwrap_or_else(|| "127.0.0.1:2380".to_owned());
+    let default_rate = TcpConfig::default().fetch_bytes_per_second_max;
     let transport = TcpTransport::new(TcpConfig {
         // A member that was down may be contacted first by a leader that joined since (§6).
         strangers: raft_runtime::UnknownPeerPolicy::Welcome,
@@ -30,6 +31,10 @@ pub(crate) fn transport(
         frame_bytes_max: (32 << 20).max(config.max_request_bytes.saturating_add(1 << 20)),
         // Every second attempt may go to a fallback address.
         redial_max: CALL_INTERVAL * 2 / 5,
+        // The library's default rises with the writes, so a chosen rate has to differ from it.
+        fetch_bytes_per_second_max: config
+            .snapshot_send_rate
+            .map_or(default_rate, |rate| rate + u64::from(rate == default_rate)),
         ..TcpConfig::listening(first)
     });
     // The membership has only one address of each member, which some peers may be unable to reach.

@@ -166,7 +166,7 @@ impl Member {
                 self.name(*peer)
             ),
             Trouble::Removed => "this member was removed from its cluster".to_owned(),
-            _ => trouble.to_string(),
+            _ => trouble.to_string().replacen("this node", "this member", 1),
         }
     }
 

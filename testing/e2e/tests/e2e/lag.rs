@@ -1,6 +1,7 @@
 //! A member that was away comes back and has to be given everything it missed.
 
-use raft_tests::{Cluster, Load, Settings, eventually, http};
+use raft_tests::{Cluster, Load, Settings, eventually, http, raftctl};
+use tokio::process::Command;
 
 /// A member is down for thousands of writes. After its return it has all of them and serves local
 /// reads.
@@ -60,14 +61,7 @@ async fn a_member_behind_the_log_gets_a_compressed_snapshot() {
     let leader = cluster.leader().await;
     let away = (leader + 1) % 3;
     cluster.kill(away).await;
-    // The leader keeps its log for a member that has answered recently.
-    let port = cluster.ports().client(leader);
-    eventually("the leader misses the member", || async move {
-        let metrics = http(port, "GET", "/metrics").await.unwrap().body;
-        let mut silent = metrics.lines().filter(|line| line.starts_with("raft_peer_is_silent"));
-        if silent.any(|line| line.ends_with(" 1")) { Ok(()) } else { Err("it does not yet") }
-    })
-    .await;
+    misses_a_member(cluster.ports().client(leader)).await;
 
     // With less than a MiB of state, a snapshot is taken every hundred entries, and little log
     // stays.
@@ -89,7 +83,48 @@ async fn a_member_behind_the_log_gets_a_compressed_snapshot() {
     assert!(stored > 0.0 && stored < bytes, "{stored} of {bytes}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn status_and_console_show_how_far_a_member_is_with_a_snapshot_that_is_sent_slowly() {
+    let flags =
+        ["--snapshot-count=1", "--snapshot-catchup-entries=0", "--snapshot-send-rate=40000"];
+    let flags = flags.map(str::to_owned).to_vec();
+    let mut cluster = Cluster::start(Settings { flags, ..Settings::default() }).await;
+    let leader = cluster.leader().await;
+    let (away, port) = ((leader + 1) % 3, cluster.ports().client(leader));
+    cluster.kill(away).await;
+    misses_a_member(port).await;
+    cluster.client(leader).write("large", &"x".repeat(1_400_000)).await.unwrap();
+    eventually("the leader has a snapshot of the value", || async move {
+        let metrics = http(port, "GET", "/metrics").await.unwrap().body;
+        let mut sizes = metrics.lines().filter_map(|it| it.strip_prefix("raft_snapshot_bytes "));
+        if sizes.any(|it| it.parse::<f64>().unwrap() > 1e6) { Ok(()) } else { Err("not yet") }
+    })
+    .await;
+
+    cluster.launch(away);
+    let (url, text) = (cluster.url(away), "fetching a snapshot: 0 of 2 MiB");
+    eventually("both show the fetch", || async {
+        let status = ["--endpoints", &url, "endpoint", "status"];
+        let status = Command::new(raftctl()).args(status).output().await.unwrap();
+        let remark = String::from_utf8_lossy(&status.stderr).into_owned();
+        let console = http(port, "GET", "/console/state").await.unwrap().body;
+        let shows = remark.contains(&format!("is catching up, {text}")) && console.contains(text);
+        if shows && status.status.success() { Ok(()) } else { Err(remark + &console) }
+    })
+    .await;
+}
+
 /// Where clients reach the members that are not away.
 fn others(cluster: &Cluster, away: usize) -> Vec<String> {
     (0..3).filter(|member| *member != away).map(|member| cluster.url(member)).collect()
+}
+
+/// A leader keeps its log for a member that has answered recently.
+async fn misses_a_member(port: u16) {
+    eventually("the leader misses the member", || async move {
+        let metrics = http(port, "GET", "/metrics").await.unwrap().body;
+        let mut silent = metrics.lines().filter(|line| line.starts_with("raft_peer_is_silent"));
+        if silent.any(|line| line.ends_with(" 1")) { Ok(()) } else { Err("it does not yet") }
+    })
+    .await;
 }

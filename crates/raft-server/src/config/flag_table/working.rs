@@ -385,6 +385,13 @@ pub static WORKING: &[Row] = &[
     ),
     works(
         Group::Raft,
+        "snapshot-send-rate",
+        "auto",
+        "104857600",
+        "Bytes a second at which snapshots are sent; 0 is no limit, and auto outruns the writes.",
+    ),
+    works(
+        Group::Raft,
         "sync-mode",
         "full",
         "full",

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use raft_api::EtcdError;
 use raft_api::membership::{MemberState, Promotion, ShowResponse};
 use raft_api::tonic::Status;
+use raft_runtime::monitoring::{CatchUp, CatchUpStep};
 use raft_runtime::{
     DurationStats, EntryId, Event, EventRecord, Limits, Membership, Metrics, NodeId,
     ProgressStatus, Stage, Status as NodeStatus,
@@ -63,9 +64,16 @@ pub(super) async fn own_view(member: &Member) -> Result<View, Status> {
         "backups": backups(member),
         "fetching": network.snapshots.fetching(),
         "fetched_bytes": network.snapshots.fetched.bytes,
+        "catch_up": member.raft.catch_up_progress().map(catch_up),
         "serving": network.snapshots.serving,
         "events": events.iter().map(event).collect::<Vec<_>>(),
     }))
+}
+
+fn catch_up(progress: CatchUp) -> Value {
+    let CatchUp { step, done, total, .. } = progress;
+    let (text, is_snapshot) = (progress.to_string(), step != CatchUpStep::Entries);
+    json!({ "text": text, "done": done, "total": total, "is_snapshot": is_snapshot })
 }
 
 /// What this member has decided by itself, as a leader or not.

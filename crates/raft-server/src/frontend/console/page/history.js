@@ -8,7 +8,6 @@ export class History {
   events = new Map();
   outages = [];
   samples = [];
-  fetches = new Map();
 
   /** Adds a state that was just received. */
   add(cluster, now) {
@@ -61,20 +60,5 @@ export class History {
     } else if (member.view && isOpen) {
       outage.to = now;
     }
-  }
-
-  /** How much of the leader's snapshot a member has received, in bytes. */
-  fetched(member, leader) {
-    const { fetching, fetched_bytes: bytes } = member.view ?? {};
-    if (!fetching) {
-      // A later fetch is counted from here.
-      this.fetches.set(member.id, { from: bytes ?? 0 });
-      return null;
-    }
-    const fetch = this.fetches.get(member.id) ?? { from: 0 };
-    // The leader may take another snapshot before the fetch ends.
-    fetch.all ??= leader?.view.snapshot?.bytes;
-    this.fetches.set(member.id, fetch);
-    return { got: Math.max(0, bytes - fetch.from), all: fetch.all };
   }
 }

@@ -30,7 +30,6 @@ async function look() {
   latest = understood(state);
   heardAt = Date.now();
   history.add(latest, heardAt);
-  for (const member of latest.members) member.fetch = history.fetched(member, latest.leader);
   draw();
   followUsage(latest, headers);
 }

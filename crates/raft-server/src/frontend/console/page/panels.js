@@ -108,12 +108,12 @@ export function drawSnapshots(cluster) {
       line.append(made("span", member.trouble ? "serves nothing" : "not reached", "empty"));
       continue;
     }
-    if (member.fetch) {
-      const { got, all } = member.fetch;
+    if (view.catch_up?.is_snapshot) {
+      const { done, total, text } = view.catch_up;
       const bar = made("progress");
       bar.setAttribute("aria-label", `Snapshot being sent to ${name}`);
-      if (all) Object.assign(bar, { max: all, value: Math.min(all, got) });
-      line.append(made("span", `receiving ${bytes(got)}${all ? ` of ${bytes(all)}` : ""}`), bar);
+      if (total) Object.assign(bar, { max: total, value: done });
+      line.append(made("span", text), bar);
     } else if (view.snapshot) {
       const { index, bytes: size, age } = view.snapshot;
       line.append(made("span", `up to ${count(index)}, ${bytes(size)}, ${age < 1000 ? "new" : `${span(age)} old`}`));

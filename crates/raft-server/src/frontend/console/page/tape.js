@@ -2,7 +2,7 @@
 //
 // The scale is fixed while the logs grow, and moves on when they reach its end.
 
-import { bytes, count } from "./words.js";
+import { count } from "./words.js";
 
 const POSITIONS = { applied: "applied", committed: "commit", durable: "durable", last: "last" };
 let axis = { from: 0, to: 50 };
@@ -119,11 +119,11 @@ function drawFlight(row, member, leader) {
     text.textContent = "";
     return;
   }
-  bar.classList.toggle("fetching", Boolean(member.fetch));
-  if (member.fetch) {
-    const { got, all } = member.fetch;
-    for (const name of Object.keys(POSITIONS)) stretch(bar, name, all ? within(got / all) : 0);
-    text.textContent = `receiving a snapshot, ${bytes(got)}${all ? ` of ${bytes(all)}` : ""}`;
+  const progress = member.view?.catch_up;
+  bar.classList.toggle("fetching", Boolean(progress?.is_snapshot));
+  if (progress?.is_snapshot) {
+    for (const name of Object.keys(POSITIONS)) stretch(bar, name, progress.total ? within(progress.done / progress.total) : 0);
+    text.textContent = progress.text;
     return;
   }
   const { last, durable, commit, waiting } = leader.view;

@@ -51,7 +51,8 @@ export function situation(cluster) {
   // Each member sends the messages for its own troubles, with their remedies.
   const reported = members
     .flatMap(({ name, view, trouble }) => (trouble ? [trouble] : view?.troubles ?? []).map((sentence) => `${name} reports: ${sentence}.`)).join("\n");
-  const wait = late.length ? `${verb(late, "is", "are")} catching up.` : "";
+  const steps = members.filter((member) => member.isBehind && member.view?.catch_up).map(({ name, view }) => ` ${name} is ${view.catch_up.text}.`);
+  const wait = late.length ? `${verb(late, "is", "are")} catching up.${steps.join("")}` : "";
   let head = "No leader.";
   if (leader) {
     const follow = others.length > 4 ? `${spelled(others.length).toLowerCase()} follow`
