@@ -80,6 +80,10 @@ pub trait ChunkSink: Send {
 
     /// Ends the fetch. It is called exactly once.
     fn close(self: Box<Self>, outcome: FetchOutcome);
+
+    /// Takes the reason for [`FetchOutcome::Broken`] before the close, if the transport knows it,
+    /// and whether the peer only serves too many others. It does not block.
+    fn explain(&mut self, _reason: &str, _is_busy: bool) {}
 }
 
 /// How a fetch ended.

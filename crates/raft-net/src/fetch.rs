@@ -45,9 +45,13 @@ pub(crate) trait ChunkSource: Send {
 pub(crate) enum ChunkError {
     /// The peer no longer has the snapshot.
     Gone,
+    /// The peer serves too many others.
+    Busy,
     /// Any other error, as text.
     Broken(String),
 }
+
+const BUSY: &str = "the node refused: too many snapshot transfers";
 
 /// The result of a fetch, for the sink and for logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,7 +140,10 @@ pub(crate) async fn run(
     hung_up: impl Future<Output = &'static str> + Send,
     ended: impl FnOnce(&FetchEnd) + Send,
 ) {
-    let Some((sink, ending)) = fetch_chunks(sink, &mut source, hung_up).await else { return };
+    let Some((mut sink, ending)) = fetch_chunks(sink, &mut source, hung_up).await else { return };
+    if let (FetchOutcome::Broken, Some(sink)) = (&ending.outcome, &mut sink.0) {
+        sink.explain(&ending.why, ending.why == BUSY);
+    }
     // Called first, so that the statistics are up to date when the sink is closed.
     ended(&ending);
     let outcome = ending.outcome;
@@ -181,6 +188,7 @@ async fn fetch_chunks(
                 Ok(arrived) if arrived.number == number && arrived.verify() => break arrived,
                 Ok(_) => source.record_damaged(),
                 Err(ChunkError::Gone) => return Some((sink, FetchEnd::new(FetchOutcome::Gone))),
+                Err(ChunkError::Busy) => return Some((sink, FetchEnd::broken(BUSY))),
                 Err(ChunkError::Broken(why)) => return Some((sink, FetchEnd::broken(why))),
             }
         };

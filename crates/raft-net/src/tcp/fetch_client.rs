@@ -108,7 +108,8 @@ impl ChunkSource for FetchClient {
             }
             Ok(Err(none)) => Err(match none.reason {
                 Reason::Gone => ChunkError::Gone,
-                Reason::Busy | Reason::Unreadable | Reason::Other(_) => {
+                Reason::Busy => ChunkError::Busy,
+                Reason::Unreadable | Reason::Other(_) => {
                     ChunkError::Broken(format!("the node refused: {}", none.message))
                 }
             }),

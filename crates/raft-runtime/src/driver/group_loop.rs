@@ -492,7 +492,7 @@ impl GroupLoop {
         if let Some(fetch) = self.node.take_fetch() {
             let (from, last_included) = (fetch.from(), fetch.snapshot().last_included);
             self.shared.event_log.record_once(Event::SnapshotFetched { from, last_included });
-            self.watch.catch_up.fetches(self.clock.now(), fetch.snapshot());
+            self.watch.catch_up.fetches(self.clock.now(), from, fetch.snapshot());
             let to = GroupQueue {
                 id: self.group,
                 inputs: Arc::clone(&self.inputs),

@@ -23,6 +23,8 @@ pub(crate) struct LogLimit {
     /// The policy, if its limit grows with the state.
     growing: Option<SnapshotPolicy>,
     is_shared: bool,
+    /// The segments that may begin before groups are moved, after the limit has fallen.
+    spared_segments: u8,
     /// Version 0.1 cannot read a log in which entries were moved.
     may_move: bool,
     /// Segments of the log after the last write.
@@ -48,6 +50,9 @@ const CONCURRENCY: usize = 64;
 /// Maximum number of groups that are moved between two writes.
 const MOVES_MAX: usize = 1024;
 
+/// As many segments usually begin between a request to compact and a move.
+const SPARED_SEGMENTS: u8 = 6;
+
 /// A moved log is large from this fraction of the limit on.
 const LARGE_SHARE: u64 = 16;
 
@@ -60,6 +65,7 @@ impl LogLimit {
             bytes_max: if is_shared { policy.pinned_bytes_max } else { u64::MAX },
             growing: grows.then_some(policy),
             is_shared,
+            spared_segments: 0,
             may_move: is_shared && !config.allows_downgrade(),
             segments: 0,
             requested: BTreeSet::new(),
@@ -74,7 +80,11 @@ impl LogLimit {
     pub(crate) fn grow(&mut self, state_bytes: u64, free_bytes: u64) -> u64 {
         let Some(policy) = self.growing else { return 0 };
         if self.is_shared {
-            self.bytes_max = policy.log_bytes_max(state_bytes, free_bytes);
+            let bytes_max = policy.log_bytes_max(state_bytes, free_bytes);
+            if bytes_max < self.bytes_max / 4 * 3 {
+                self.spared_segments = SPARED_SEGMENTS;
+            }
+            self.bytes_max = bytes_max;
         }
         free_bytes
     }
@@ -102,7 +112,9 @@ impl LogLimit {
         if has_grown || was_working && self.working.is_empty() {
             self.request_compaction(&storage.groups_to_compact(self.bytes_max), registry);
         }
-        if has_grown && self.may_move && self.to_move.is_empty() {
+        if has_grown && self.spared_segments > 0 {
+            self.spared_segments -= 1;
+        } else if has_grown && self.may_move && self.to_move.is_empty() {
             // Old segments go only when the next one begins, so the moves come before the limit. It
             // rises with what was moved, so that moving frees more than it writes.
             let limit = (self.bytes_max / 8 * 7).saturating_add(2 * moved.values().sum::<u64>());
@@ -168,5 +180,15 @@ mod tests {
             [limit.grow(6 << 30, free_gib << 30), limit.bytes_max].map(|it| it >> 30)
         };
         assert_eq!([limits(1, 15), limits(1, 14), limits(2, 99)], [[15, 18], [14, 1], [0, 2]]);
+    }
+
+    #[test]
+    fn groups_get_time_to_compact_before_they_are_moved_when_the_limit_falls() {
+        let mut limit = LogLimit::new(&RaftConfig::join(1), true);
+        let spared = [99, 99, 1].map(|free_gib| {
+            limit.grow(6 << 30, free_gib << 30);
+            limit.spared_segments
+        });
+        assert_eq!(spared, [0, 0, SPARED_SEGMENTS]);
     }
 }

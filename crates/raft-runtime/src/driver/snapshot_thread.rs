@@ -28,6 +28,7 @@ use crate::lock::Mutex;
 use crate::shared::input::Input;
 use crate::shared::input_queue::InputQueue;
 use crate::shared::job_queue::Queue;
+use crate::telemetry::catch_up::FetchFailure;
 
 /// A job of the snapshot thread.
 pub(crate) enum Job {
@@ -281,6 +282,7 @@ impl Worker {
                     to,
                     clock,
                     began,
+                    broken: FetchFailure::Other("connection lost".to_owned()),
                     _slot: Slot(self.jobs.clone()),
                 };
                 self.transport.fetch(from, group, id, Box::new(sink));
@@ -288,7 +290,7 @@ impl Worker {
             }
             Err(error) => {
                 tracing::error!(%error, "cannot receive a snapshot");
-                to.inputs.push(Input::FetchFailed(error.to_string()));
+                to.inputs.push(Input::FetchFailed(FetchFailure::Other(error.to_string())));
                 to.inputs.push(Input::Fetched(Box::new(fetch.into_failed())));
                 false
             }
@@ -319,6 +321,8 @@ struct Sink {
     to: GroupQueue,
     clock: Clock,
     began: Time,
+    /// What it means if the transport ends the fetch.
+    broken: FetchFailure,
     _slot: Slot,
 }
 
@@ -340,14 +344,19 @@ impl ChunkSink for Sink {
         self.receiver.accept(chunk)
     }
 
+    fn explain(&mut self, reason: &str, is_busy: bool) {
+        self.broken = if is_busy { FetchFailure::Busy } else { FetchFailure::Other(reason.into()) };
+    }
+
     fn close(self: Box<Self>, outcome: FetchOutcome) {
-        let Self { receiver, fetch, manager, to, clock, began, _slot } = *self;
+        let Self { receiver, fetch, manager, to, clock, began, broken, _slot } = *self;
         let (upto, _entered) = (fetch.snapshot().last_included, to.span.enter());
+        let failed = |error: SnapshotError| FetchFailure::Other(error.to_string());
         let published = match outcome {
-            FetchOutcome::Complete => receiver.finish().map_err(|error| error.to_string()),
-            FetchOutcome::Broken => Err("connection lost".to_owned()),
-            FetchOutcome::Gone => Err("the peer no longer has this snapshot".to_owned()),
-            FetchOutcome::Failed(error) => Err(error.to_string()),
+            FetchOutcome::Complete => receiver.finish().map_err(failed),
+            FetchOutcome::Broken => Err(broken),
+            FetchOutcome::Gone => Err(FetchFailure::Gone),
+            FetchOutcome::Failed(error) => Err(failed(error)),
         };
         let fetched = match published {
             Ok(()) => {
@@ -357,7 +366,7 @@ impl ChunkSink for Sink {
                 fetch.into_fetched()
             }
             Err(reason) => {
-                tracing::warn!(%upto, reason, "snapshot fetch interrupted; it will be continued");
+                tracing::warn!(%upto, %reason, "snapshot fetch interrupted; it will be continued");
                 to.inputs.push(Input::FetchFailed(reason));
                 fetch.into_failed()
             }

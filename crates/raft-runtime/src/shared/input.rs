@@ -12,6 +12,7 @@ use raft_storage::{Applier, Query, StorageError};
 use tokio::sync::oneshot;
 
 use crate::error::TransferError;
+use crate::telemetry::catch_up::FetchFailure;
 
 /// An input of the main loop.
 #[derive(Debug)]
@@ -48,7 +49,7 @@ pub(crate) enum Input {
     /// What a member has found out about a leader whose entries it takes in any case.
     MetLeader(NodeId, Likeness),
     /// Why the fetch has failed whose receipt follows.
-    FetchFailed(String),
+    FetchFailed(FetchFailure),
     /// The leader has the same fingerprint, or with a trouble another one.
     Compared(Option<Box<Trouble>>),
     Fetched(Box<Fetched>),

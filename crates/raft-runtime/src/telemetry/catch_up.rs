@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use raft_core::{Index, SnapshotId, SnapshotMeta, Time};
+use raft_core::{Index, NodeId, SnapshotId, SnapshotMeta, Time};
 use raft_storage::Incoming;
 
 /// The progress of a node that is behind its leader.
@@ -52,6 +52,17 @@ impl fmt::Display for CatchUp {
     }
 }
 
+/// Why a fetch has ended without its snapshot.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum FetchFailure {
+    #[error("the peer serves too many others")]
+    Busy,
+    #[error("the peer no longer has this snapshot")]
+    Gone,
+    #[error("{0}")]
+    Other(String),
+}
+
 /// Follows the distance between a node and its leader.
 #[derive(Debug)]
 pub(crate) struct Tracker {
@@ -69,21 +80,23 @@ struct Behind {
     applied_before: Index,
     /// What was left at two earlier times of this step, the older one first.
     samples: [(Time, u64); 2],
+    /// The most that was left since the older sample. The pace counts from there.
+    peak: (Time, u64),
     fetch: Option<Fetching>,
-    /// The snapshots that the node has received, or a part of them, since it fell behind.
-    snapshots: u32,
-    /// The space that the disk lacks for the rest of the snapshot.
-    lacking_bytes: u64,
+    /// The last leader that has offered a snapshot, and how many of its snapshots the node has
+    /// installed, or fetched for so long that the leader removed them.
+    spent: Option<(NodeId, u32)>,
 }
 
 #[derive(Debug)]
 struct Fetching {
     id: SnapshotId,
     covered: Index,
-    /// The most bytes that it has had, and since when.
-    received: (u64, Time),
+    incoming: Option<Incoming>,
+    /// When it has last received or verified bytes, or waited for its turn.
+    moved_at: Time,
     /// Why the last attempt has failed, until more bytes arrive.
-    failure: Option<String>,
+    failure: Option<FetchFailure>,
     /// When it has failed, until the next one begins.
     ended_at: Option<Time>,
 }
@@ -91,7 +104,7 @@ struct Fetching {
 /// A node is behind once it takes longer than this for an entry that it knows to be committed.
 const DELAY_MAX: Duration = Duration::from_secs(2);
 
-/// The pace is that of one or two such spans.
+/// The pace is that of one or two such spans. To gain nothing in one is a trouble.
 const SPAN: Duration = Duration::from_mins(1);
 
 /// A fetch that fails is a trouble once it has gained nothing for this time.
@@ -100,8 +113,8 @@ const FAILING_MAX: Duration = Duration::from_secs(10);
 /// A leader that has not repeated its offer in this time sends entries instead.
 const OFFER_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
-/// A change of the leader can cost one snapshot, so only the third one is a trouble.
-const SNAPSHOTS_MAX: u32 = 2;
+/// A new leader has kept no entries for the node, so only its third snapshot is a trouble.
+const SPENT_MAX: u32 = 2;
 
 impl Tracker {
     pub(crate) const fn new() -> Self {
@@ -109,24 +122,32 @@ impl Tracker {
     }
 
     /// Notes that a fetch begins, or continues after a failure.
-    pub(crate) fn fetches(&mut self, now: Time, snapshot: &SnapshotMeta) {
+    pub(crate) fn fetches(&mut self, now: Time, leader: NodeId, snapshot: &SnapshotMeta) {
         let behind = self.behind.get_or_insert_with(|| Behind::new(now, Index::ZERO));
+        behind.spent = behind.spent.filter(|it| it.0 == leader).or(Some((leader, 0)));
         let (id, covered) = (snapshot.id, snapshot.last_included.index);
         if let Some(fetch) = behind.fetch.as_mut().filter(|it| it.id == id) {
             fetch.ended_at = None;
-        } else {
-            // A newer offer does not end a failure.
-            let earlier = behind.fetch.take().filter(|it| it.failure.is_some());
-            let received = (0, earlier.as_ref().map_or(now, |it| it.received.1));
-            let failure = earlier.and_then(|it| it.failure);
-            behind.fetch = Some(Fetching { id, covered, received, failure, ended_at: None });
-            behind.begin(now, CatchUpStep::Fetch, 0, snapshot.data_bytes);
+            return;
         }
+        // A newer offer does not end a failure.
+        let earlier = behind.fetch.take().filter(|it| it.failure.is_some());
+        let (moved_at, failure) = earlier.map_or((now, None), |it| (it.moved_at, it.failure));
+        if failure == Some(FetchFailure::Gone) {
+            behind.spend();
+        }
+        behind.fetch =
+            Some(Fetching { id, covered, incoming: None, moved_at, failure, ended_at: None });
+        behind.begin(now, CatchUpStep::Fetch, 0, snapshot.data_bytes);
     }
 
-    pub(crate) fn fetch_failed(&mut self, now: Time, reason: String) {
-        if let Some(fetch) = self.behind.as_mut().and_then(|it| it.fetch.as_mut()) {
-            (fetch.failure, fetch.ended_at) = (Some(reason), Some(now));
+    pub(crate) fn fetch_failed(&mut self, now: Time, failure: FetchFailure) {
+        let Some(fetch) = self.behind.as_mut().and_then(|it| it.fetch.as_mut()) else { return };
+        fetch.ended_at = Some(now);
+        if failure == FetchFailure::Busy {
+            (fetch.moved_at, fetch.failure) = (now, None);
+        } else {
+            fetch.failure = Some(failure);
         }
     }
 
@@ -147,8 +168,10 @@ impl Tracker {
             self.behind.get_or_insert_with(|| Behind::new(now, applied));
         }
         let Some(behind) = &mut self.behind else { return };
-        let is_dropped = |at: Time| now.since(at) > OFFER_INTERVAL_MAX;
-        behind.fetch.take_if(|it| applied >= it.covered || it.ended_at.is_some_and(is_dropped));
+        if behind.fetch.take_if(|it| applied >= it.covered).is_some() {
+            behind.spend();
+        }
+        behind.fetch.take_if(|it| it.ended_at.is_some_and(|at| now.since(at) > OFFER_INTERVAL_MAX));
         match behind.fetch.as_ref().map(|it| incoming(it.id)) {
             Some(Some(incoming)) => behind.receive(now, incoming),
             Some(None) => {}
@@ -167,79 +190,71 @@ impl Tracker {
         self.behind.as_ref().map(|it| it.progress)
     }
 
-    /// Why the node cannot finish, with the remedy.
-    pub(crate) fn trouble(&self, now: Time) -> Option<String> {
+    /// Why the node cannot finish, with the remedy. `has_room` is false for a nearly full disk.
+    pub(crate) fn trouble(&self, now: Time, has_room: bool) -> Option<String> {
         let behind = self.behind.as_ref()?;
-        let CatchUp { step, done, total, time_left } = behind.progress;
-        let fetch = behind.fetch.as_ref();
-        let failing = fetch.filter(|it| now.since(it.received.1) >= FAILING_MAX);
-        if step == CatchUpStep::Fetch && behind.lacking_bytes > 0 {
-            Some(format!(
+        let Some(fetch) = &behind.fetch else { return behind.trouble_with_entries(now, has_room) };
+        let (step, resting) = (behind.progress.step, now.since(fetch.moved_at));
+        let lacks = |it: Incoming| (it.total - it.received).saturating_sub(it.free_bytes);
+        Some(if let Some(lacking @ 1..) = fetch.incoming.map(lacks) {
+            format!(
                 "its disk lacks {} MiB for the snapshot of the leader; free space or enlarge it",
-                behind.lacking_bytes.div_ceil(1 << 20)
-            ))
-        } else if let Some(failure) = failing.and_then(|it| it.failure.as_ref()) {
-            Some(format!(
+                lacking.div_ceil(1 << 20)
+            )
+        } else if let Some((_, spent @ SPENT_MAX..)) = behind.spent {
+            format!(
+                "it needs another snapshot after {spent}, because the leader has dropped the \
+                 entries after each; write less for a while, free space on the disk of the leader, \
+                 or lift a limit that was set for its log or for sending snapshots"
+            )
+        } else if let Some(failure) = fetch.failure.as_ref().filter(|_| resting >= FAILING_MAX) {
+            format!(
                 "fetching the snapshot of the leader keeps failing ({failure}); see its log and \
                  that of the leader"
-            ))
-        } else if behind.snapshots > SNAPSHOTS_MAX {
-            Some(format!(
-                "it has needed {} snapshots in a row, because the leader dropped the entries after \
-                 each; write less for a while, free space on the disk of the leader, or lift a \
-                 limit that was set for its log or for sending snapshots",
-                behind.snapshots
-            ))
+            )
+        } else if fetch.incoming.is_some() && step != CatchUpStep::Load && resting >= SPAN {
+            "its snapshot has made no progress for a minute; check its disk".to_owned()
         } else {
-            let is_measured = now.since(behind.samples[0].0) >= SPAN;
-            (step == CatchUpStep::Entries && is_measured && time_left.is_none()).then(|| {
-                format!(
-                    "it is {} entries behind and has gained nothing for a minute; write less for \
-                     a while, or give it a faster disk, network or processor",
-                    total - done
-                )
-            })
-        }
+            return None;
+        })
     }
 }
 
 impl Behind {
     fn new(now: Time, applied_before: Index) -> Box<Self> {
         let progress = CatchUp { step: CatchUpStep::Entries, done: 0, total: 0, time_left: None };
-        let samples = [(now, 0); 2];
-        Box::new(Self {
-            progress,
-            applied_before,
-            samples,
-            fetch: None,
-            snapshots: 0,
-            lacking_bytes: 0,
-        })
+        let (samples, peak) = ([(now, 0); 2], (now, 0));
+        Box::new(Self { progress, applied_before, samples, peak, fetch: None, spent: None })
+    }
+
+    fn spend(&mut self) {
+        self.spent = self.spent.map(|(leader, count)| (leader, count + 1));
     }
 
     fn begin(&mut self, now: Time, step: CatchUpStep, done: u64, total: u64) {
         self.progress = CatchUp { step, done, total, time_left: None };
-        self.samples = [(now, total - done); 2];
+        self.peak = (now, total - done);
+        self.samples = [self.peak; 2];
     }
 
     fn receive(&mut self, now: Time, incoming: Incoming) {
-        let Incoming { total, received, verified, loaded, free_bytes, .. } = incoming;
-        self.lacking_bytes = (total - received).saturating_sub(free_bytes);
-        if let Some(fetch) = self.fetch.as_mut().filter(|it| received > it.received.0) {
-            let is_first = fetch.received.0 == 0;
-            (fetch.received, fetch.failure) = ((received, now), None);
-            if is_first {
-                // An earlier process may have received a part, which says nothing of the pace.
-                self.snapshots += 1;
-                self.begin(now, CatchUpStep::Fetch, received, total);
-            }
+        let Incoming { total, received, verified, loaded, .. } = incoming;
+        let Some(fetch) = &mut self.fetch else { return };
+        let before = fetch.incoming.replace(incoming);
+        // After a failed sync the count begins again, which is no progress.
+        if (received, verified) > before.map_or((0, 0), |it| (it.received, it.verified)) {
+            (fetch.moved_at, fetch.failure) = (now, None);
         }
         let (step, done) = match () {
             () if received < total => (CatchUpStep::Fetch, received),
             () if verified < total => (CatchUpStep::Verify, verified),
             () => (CatchUpStep::Load, loaded.min(total)),
         };
-        self.advance(now, step, done, total);
+        match before {
+            Some(_) => self.advance(now, step, done, total),
+            // An earlier process may have received a part, which says nothing of the pace.
+            None => self.begin(now, step, done, total),
+        }
     }
 
     fn advance(&mut self, now: Time, step: CatchUpStep, done: u64, total: u64) {
@@ -249,12 +264,29 @@ impl Behind {
         let left = total - done;
         if now.since(self.samples[1].0) >= SPAN {
             self.samples = [self.samples[1], (now, left)];
+            self.peak = self.peak.max(self.samples[0]);
         }
-        let (since, left_then) = self.samples[0];
-        let gained = u128::from(left_then.saturating_sub(left));
-        let millis = (now.since(since).as_millis() * u128::from(left)).checked_div(gained);
+        if left >= self.peak.1 {
+            self.peak = (now, left);
+        }
+        let gained = u128::from(self.peak.1 - left);
+        let millis = (now.since(self.peak.0).as_millis() * u128::from(left)).checked_div(gained);
         let time_left = millis.and_then(|it| it.try_into().ok()).map(Duration::from_millis);
         self.progress = CatchUp { step, done, total, time_left };
+    }
+
+    fn trouble_with_entries(&self, now: Time, has_room: bool) -> Option<String> {
+        let (left, (since, before)) = (self.progress.total - self.progress.done, self.samples[0]);
+        // Entries come and are applied in batches, so a twentieth is no gain.
+        let gains = left < before || left < self.peak.1 - self.peak.1 / 20;
+        let remedy = if has_room {
+            "write less for a while, or give it a faster disk, network or processor"
+        } else {
+            "its disk is nearly full, so free space or enlarge it"
+        };
+        (now.since(since) >= SPAN && !gains).then(|| {
+            format!("it is {left} entries behind and has gained nothing for a minute; {remedy}")
+        })
     }
 }
 

@@ -6,6 +6,7 @@ use raft_core::{Body, Index, Message, Time, Trouble};
 
 use super::GroupLoop;
 use crate::driver::registry::Warning;
+use crate::telemetry::catch_up::CatchUp;
 
 /// The log tells the progress at this interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,7 +33,11 @@ impl GroupLoop {
             let incoming = |id| self.watch.snapshots.incoming(self.group, id);
             tracker.observe(now, state.last_applied(), incoming);
         }
-        let progress = tracker.progress().filter(|_| has_leader);
+        let reason = tracker.trouble(now, self.disk.state().has_room());
+        let progress = tracker
+            .progress()
+            .filter(|_| has_leader)
+            .map(|it| CatchUp { time_left: it.time_left.filter(|_| reason.is_none()), ..it });
         *self.shared.health.catch_up.lock() = progress;
         let Some(progress) = progress else {
             self.watch.logged_at = None;
@@ -45,6 +50,6 @@ impl GroupLoop {
                 tracing::info!("catching up, {progress}");
             }
         }
-        tracker.trouble(now).map(|reason| Trouble::CannotCatchUp { reason })
+        reason.map(|reason| Trouble::CannotCatchUp { reason })
     }
 }

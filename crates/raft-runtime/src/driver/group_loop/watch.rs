@@ -99,14 +99,14 @@ impl GroupLoop {
         let members = self.node.state().membership();
         troubles.extend(self.watch.newcomer.iter().flat_map(|it| it.troubles(members)));
         troubles.extend(self.watch.differs.as_deref().cloned());
-        troubles.extend(self.review_catch_up(now));
         let unreadable = self.watch.unreadable.clone();
         troubles.extend(unreadable.map(|reason| Trouble::UnreadableSnapshot { reason }));
         let Watch { seen, patience, .. } = &mut self.watch;
         let progress = self.application.progress();
         *seen = progress.map(|it| seen.filter(|(before, _)| *before == it).unwrap_or((it, now)));
         let hangs = seen.is_some_and(|(_, since)| now.since(since) > *patience);
-        troubles.extend(hangs.then_some(Trouble::StateMachineHangs));
+        let behind = self.review_catch_up(now);
+        troubles.extend(hangs.then_some(Trouble::StateMachineHangs).or(behind));
         troubles
     }
 }

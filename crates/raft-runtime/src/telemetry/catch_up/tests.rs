@@ -8,6 +8,14 @@ fn at(seconds: u64) -> Time {
     Time::ZERO.after(Duration::from_secs(seconds))
 }
 
+fn node(id: u64) -> NodeId {
+    NodeId::new(id).unwrap()
+}
+
+fn lost() -> FetchFailure {
+    FetchFailure::Other("connection lost".into())
+}
+
 /// A snapshot of 1000 MiB.
 fn snapshot(index: u64) -> SnapshotMeta {
     SnapshotMeta {
@@ -30,16 +38,15 @@ impl Tracker {
     }
 
     fn says(&self, seconds: u64) -> String {
-        self.trouble(at(seconds)).unwrap_or_default()
+        self.trouble(at(seconds), true).unwrap_or_default()
     }
 }
 
 #[test]
 fn each_step_has_its_progress_and_its_time_left() {
     let mut it = Tracker::new();
-    it.fetches(at(0), &snapshot(100));
+    it.fetches(at(0), node(1), &snapshot(100));
     for (seconds, entries, mib, text) in [
-        (0, [0, 100], [0, 0, 0], "fetching a snapshot: 0 of 1000 MiB"),
         (1, [0, 110], [400, 0, 0], "fetching a snapshot: 400 of 1000 MiB"),
         (2, [0, 120], [401, 0, 0], "fetching a snapshot: 401 of 1000 MiB, about 10 min left"),
         (11, [0, 210], [600, 0, 0], "fetching a snapshot: 600 of 1000 MiB, about 21 s left"),
@@ -72,6 +79,7 @@ fn a_node_that_gains_nothing_for_a_minute_has_a_trouble_until_it_does() {
         it.sees(second, [second, 10 * second], [0; 3]);
         assert_eq!(it.says(second).contains("entries behind"), second >= 64, "{second}");
     }
+    assert!(it.trouble(at(66), false).unwrap().contains("nearly full"));
     assert!(it.sees(67, [650, 670], [0; 3]).contains("left"));
     assert_eq!(it.says(67), "");
 }
@@ -79,7 +87,7 @@ fn a_node_that_gains_nothing_for_a_minute_has_a_trouble_until_it_does() {
 #[test]
 fn a_disk_that_is_too_small_is_reported_with_what_it_lacks() {
     let mut it = Tracker::new();
-    it.fetches(at(0), &snapshot(100));
+    it.fetches(at(0), node(1), &snapshot(100));
     for (free_mib, text) in [(600, "its disk lacks 300 MiB"), (900, "")] {
         let (total, received, free_bytes) = (1000 << 20, 100 << 20, free_mib << 20);
         let incoming = Incoming { total, received, free_bytes, ..Incoming::default() };
@@ -91,34 +99,80 @@ fn a_disk_that_is_too_small_is_reported_with_what_it_lacks() {
 #[test]
 fn a_failure_is_a_trouble_once_nothing_has_arrived_for_ten_seconds_also_across_offers() {
     let mut it = Tracker::new();
-    it.fetches(at(0), &snapshot(100));
+    it.fetches(at(0), node(1), &snapshot(100));
     it.sees(5, [0, 100], [1, 0, 0]);
-    it.fetch_failed(at(8), "connection lost".into());
-    it.fetches(at(9), &snapshot(200));
+    it.fetch_failed(at(8), lost());
+    it.fetches(at(9), node(1), &snapshot(200));
     assert_eq!(it.says(14), "");
     assert!(it.says(15).contains("keeps failing (connection lost)"));
     it.sees(16, [0, 200], [1, 0, 0]);
-    assert_eq!(it.says(99), "");
+    assert_eq!(it.says(75), "");
+    assert!(it.says(76).contains("no progress for a minute"));
 }
 
 #[test]
 fn a_fetch_that_is_not_offered_again_is_forgotten() {
     let mut it = Tracker::new();
-    it.fetches(at(0), &snapshot(100));
-    it.fetch_failed(at(1), "connection lost".into());
+    it.fetches(at(0), node(1), &snapshot(100));
+    it.fetch_failed(at(1), lost());
     assert_eq!(it.sees(7, [20, 100], [0; 3]), "applying entries: 0 of 80");
     assert_eq!(it.says(20), "");
 }
 
 #[test]
-fn the_third_snapshot_in_a_row_is_a_trouble_until_the_node_has_caught_up() {
+fn the_third_snapshot_of_one_leader_is_a_trouble_and_those_of_several_are_not() {
+    for (leaders, is_trouble) in [([1, 1, 1], true), ([1, 2, 2], false), ([1, 1, 2], false)] {
+        let mut it = Tracker::new();
+        for (round, leader) in (1..).zip(leaders) {
+            it.fetches(at(10 * round), node(leader), &snapshot(100 * round));
+            it.sees(10 * round, [100 * round - 100, 100 * round + 50], [1000; 3]);
+            assert_eq!(it.says(10 * round).contains("snapshot after 2"), is_trouble && round == 3);
+            it.sees(10 * round + 5, [100 * round, 100 * round + 100], [1000; 3]);
+        }
+        assert_eq!(it.sees(40, [400, 400], [1000; 3]), "");
+    }
+}
+
+#[test]
+fn snapshots_that_the_leader_removes_during_their_fetches_count_too() {
     let mut it = Tracker::new();
     for round in 1..=3 {
-        it.fetches(at(10 * round), &snapshot(100 * round));
-        it.sees(10 * round, [100 * round - 100, 100 * round + 50], [1000; 3]);
-        it.sees(10 * round + 5, [100 * round, 100 * round + 100], [1000; 3]);
-        assert_eq!(it.says(10 * round + 5).contains("3 snapshots in a row"), round == 3);
+        it.fetches(at(round), node(1), &snapshot(100 * round));
+        assert_eq!(it.says(round).contains("snapshot after 2"), round == 3);
+        it.fetch_failed(at(round), FetchFailure::Gone);
     }
-    assert_eq!(it.sees(40, [400, 400], [1000; 3]), "");
-    assert_eq!(it.says(40), "");
+}
+
+#[test]
+fn a_node_that_waits_for_its_turn_at_the_leader_has_no_trouble() {
+    let mut it = Tracker::new();
+    for second in 0..200 {
+        it.fetches(at(second), node(1), &snapshot(100));
+        it.fetch_failed(at(second), FetchFailure::Busy);
+        it.sees(second, [0, 100], [5, 0, 0]);
+        assert_eq!(it.says(second), "");
+    }
+}
+
+#[test]
+fn a_fetch_that_begins_again_after_a_failed_sync_has_no_trouble_and_its_own_pace() {
+    let mut it = Tracker::new();
+    it.fetches(at(0), node(1), &snapshot(100));
+    it.sees(0, [0, 100], [0; 3]);
+    it.sees(9, [0, 100], [900, 0, 0]);
+    it.fetch_failed(at(9), lost());
+    it.fetches(at(10), node(1), &snapshot(100));
+    it.sees(10, [0, 100], [0; 3]);
+    assert!(it.sees(30, [0, 100], [500, 0, 0]).ends_with("about 21 s left"));
+    assert_eq!(it.says(30), "");
+}
+
+#[test]
+fn the_pace_counts_from_the_end_of_a_burst_of_writes() {
+    let mut it = Tracker::new();
+    for second in 1..=80 {
+        let text = it.sees(second, [1000 * second, 3000 * second.min(30)], [0; 3]);
+        assert_eq!(it.says(second), "");
+        assert!(second < 80 || text.ends_with("about 11 s left"), "{text}");
+    }
 }
