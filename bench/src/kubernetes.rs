@@ -24,7 +24,7 @@ use crate::statistics::ratio;
 
 /// Compares three members with three of etcd under the traffic of Kubernetes.
 ///
-/// Builds `raftd` and etcd if need be. Takes about seven minutes.
+/// Builds `raftd` and etcd if need be. Takes about five minutes.
 #[derive(Debug, Args)]
 pub(crate) struct Kubernetes {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.

@@ -20,7 +20,7 @@ use super::{read, write};
 use crate::error::BenchError;
 use crate::progress::log_progress;
 
-/// Measures every table of the documentation, and writes the tables. Takes 80 to 100 minutes.
+/// Measures every table of the documentation, and writes the tables. Takes up to two hours.
 #[derive(Debug, Args)]
 pub(crate) struct All {
     /// The page with the tables.
