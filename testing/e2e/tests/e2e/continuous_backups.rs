@@ -54,6 +54,8 @@ impl Place {
     }
 
     async fn wait_for(&self, revision: i64) -> Value {
+        // A build of the program must not use up the time limit.
+        raftctl();
         eventually("the revision is backed up", || async {
             let last = self.spans().await.pop().unwrap_or_default();
             if last["toRevision"].as_i64() >= Some(revision) { Ok(last) } else { Err(last) }
