@@ -29,7 +29,7 @@ use crate::statistics::ratio;
 
 /// Compares stores of 3 to 8 GiB with those of etcd: writes to the disk, and catching up.
 ///
-/// Builds `raftd` and etcd if need be. Takes about half an hour, 20 GiB of memory and 60 GiB of disk.
+/// Builds `raftd` and etcd if need be. Needs half an hour, 20 GiB of memory and 60 GiB of disk.
 #[derive(Debug, Args)]
 pub(crate) struct Large {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
