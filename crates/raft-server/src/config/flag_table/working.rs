@@ -388,7 +388,7 @@ pub static WORKING: &[Row] = &[
         "snapshot-send-rate",
         "auto",
         "104857600",
-        "Bytes a second at which snapshots are sent; 0 is no limit, and auto outruns the writes.",
+        "Bytes a second at which snapshots are sent; 0 is no limit, auto rises with the writes.",
     ),
     works(
         Group::Raft,

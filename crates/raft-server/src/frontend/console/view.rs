@@ -62,6 +62,7 @@ pub(super) async fn own_view(member: &Member) -> Result<View, Status> {
         "troubles": member.trouble_messages(),
         "decisions": decisions,
         "backups": backups(member),
+        // The page of a member of version 0.2 draws its bar from these two.
         "fetching": network.snapshots.fetching(),
         "fetched_bytes": network.snapshots.fetched.bytes,
         "catch_up": member.raft.catch_up_progress().map(catch_up),
