@@ -397,9 +397,13 @@ impl Cluster {
         status
     }
 
-    /// Removes the data directory of a member that does not run.
+    /// Removes the data directory of a member. That may take several attempts, because a running
+    /// member creates files, and the disk of the tests skips some while others are removed.
     pub fn wipe(&self, member: usize) {
-        fs::remove_dir_all(self.data_dir(member)).expect("a data directory can be removed");
+        let directory = self.data_dir(member);
+        while let Err(error) = fs::remove_dir_all(&directory) {
+            assert_eq!(error.kind(), io::ErrorKind::DirectoryNotEmpty, "{}", directory.display());
+        }
     }
 
     /// Copies the data directory of a running member, which pauses meanwhile as it would for a

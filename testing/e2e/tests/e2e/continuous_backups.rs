@@ -390,7 +390,7 @@ async fn all_members_report_a_leader_without_backups_and_a_clean_stop_loses_no_w
     let exported = Place(file, Vec::new()).store(&cluster, &[]).await.unwrap();
     assert_equal(&exported, &cluster.client(0), revision).await;
     let history = std::fs::read_dir(url).unwrap().next().unwrap().unwrap().path();
-    std::fs::remove_dir_all(history.join("log")).unwrap();
+    std::fs::rename(history.join("log"), cluster.dir().join("lost")).unwrap();
     assert_eq!(backup(&["verify", url]).await.unwrap().status.code(), Some(1));
     cluster.stop(0).await;
     cluster.log(0).wait_for(0, "stops without --backup-url").await;

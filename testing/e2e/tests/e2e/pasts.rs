@@ -129,7 +129,7 @@ async fn a_clone_is_refused_whether_its_original_runs_or_not() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_whose_directory_is_deleted_stops() {
     let mut cluster = Cluster::with_members(1).await;
-    fs::remove_dir_all(cluster.data_dir(0)).unwrap();
+    cluster.wipe(0);
     assert_eq!(ended(cluster.process(0)).await.code(), Some(1));
     cluster.log(0).wait_for(0, "was deleted, moved or unmounted").await;
 }
