@@ -166,8 +166,9 @@ pub use self::session::{Execution, SessionError, SessionLimits, SessionTable, Se
 pub use self::snapshot::{Chunk, ChunkSink, ChunkStore, FetchOutcome, SnapshotMeta};
 pub use self::state::RaftState;
 pub use self::state_machine::{
-    Awaited, Durable, FatalError, Fingerprint, InMemoryStateMachine, SnapshotCursor, SnapshotError,
-    SnapshotItems, SnapshotSource, Splittable, StateMachine, StateMachineCodec,
+    Awaited, Blob, BlobId, Durable, FatalError, Fingerprint, InMemoryStateMachine, SnapshotCursor,
+    SnapshotError, SnapshotItems, SnapshotPart, SnapshotParts, SnapshotSource, Splittable,
+    StateMachine, StateMachineCodec,
 };
 pub use self::status::{
     Counters, ElectionCause, ProgressMode, ProgressStatus, RoleCause, RoleName, Status, Usage,

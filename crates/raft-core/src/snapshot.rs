@@ -18,7 +18,8 @@ pub struct SnapshotMeta {
     pub last_included: EntryId,
     /// The membership in force at that entry, with the entry that brought it.
     pub membership: Membership,
-    /// Bytes of its data as the state machine wrote them.
+    /// Bytes of its data as the state machine wrote them. Of a [`Blob`](crate::Blob), only the
+    /// name counts.
     pub data_bytes: u64,
 }
 

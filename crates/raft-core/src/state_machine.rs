@@ -3,6 +3,7 @@
 //! *Same log, same answers, on every node.* Whatever decides inside `apply` comes from the command:
 //! no clock, no randomness, no order of a hash map.
 
+mod blob;
 mod boxed;
 mod in_memory;
 mod items;
@@ -16,6 +17,7 @@ use core::mem;
 
 use bytes::Bytes;
 
+pub use self::blob::{Blob, BlobId, SnapshotPart, SnapshotParts};
 pub use self::in_memory::InMemoryStateMachine;
 pub use self::items::SnapshotItems;
 use crate::codec::Reader;
@@ -264,6 +266,20 @@ pub trait SnapshotSource: Send {
     ///
     /// [`SnapshotError`] if the bytes cannot be produced or verified.
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError>;
+
+    /// The next part of a snapshot that may have [`Blob`]s; `None` at the end. A node stores its
+    /// own snapshots through this method, and takes backups and first states of groups through
+    /// [`next_chunk`](Self::next_chunk), never both from one source. Either way,
+    /// [`restore`](StateMachine::restore) gets all bytes back to back. The default gives no blobs.
+    ///
+    /// Versions up to 0.2 cannot read a snapshot with blobs.
+    ///
+    /// # Errors
+    ///
+    /// As [`next_chunk`](Self::next_chunk).
+    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
+        Ok(self.next_chunk()?.map(SnapshotPart::Bytes))
+    }
 
     /// All remaining bytes, for state machines small enough.
     ///

@@ -1,0 +1,159 @@
+//! Blobs: large parts of a snapshot that a node stores once and that later snapshots only name.
+
+use alloc::boxed::Box;
+use core::fmt;
+
+use bytes::Bytes;
+
+use super::{SnapshotError, SnapshotSource};
+
+/// The name of a blob: the first 160 bits of the BLAKE3 hash of its bytes, and their number.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct BlobId([u8; Self::ENCODED_BYTES]);
+
+const HASH_BYTES: usize = 20;
+
+impl BlobId {
+    /// The length of [`to_bytes`](Self::to_bytes).
+    pub const ENCODED_BYTES: usize = HASH_BYTES + 4;
+
+    /// The id of `len` bytes with this BLAKE3 hash. `blob_id` of `raft-runtime` hashes them too.
+    pub fn new(hash: &[u8; 32], len: usize) -> Self {
+        let mut id = [0; Self::ENCODED_BYTES];
+        id[..HASH_BYTES].copy_from_slice(&hash[..HASH_BYTES]);
+        let len = u32::try_from(len).unwrap_or(u32::MAX);
+        id[HASH_BYTES..].copy_from_slice(&len.to_le_bytes());
+        Self(id)
+    }
+
+    /// The length of the blob in bytes.
+    pub const fn size(self) -> usize {
+        let [.., a, b, c, d] = self.0;
+        u32::from_le_bytes([a, b, c, d]) as usize
+    }
+
+    /// The id as it is stored: the hash, then the length with its lowest byte first.
+    pub const fn to_bytes(self) -> [u8; Self::ENCODED_BYTES] {
+        self.0
+    }
+
+    /// The reverse of [`to_bytes`](Self::to_bytes).
+    pub const fn from_bytes(bytes: [u8; Self::ENCODED_BYTES]) -> Self {
+        Self(bytes)
+    }
+}
+
+impl fmt::Display for BlobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0[..HASH_BYTES].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl fmt::Debug for BlobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "BlobId({self}, {} bytes)", self.size())
+    }
+}
+
+/// Bytes of a snapshot that are likely to be in the next one too. A node reads them only if its
+/// disk lacks them, and a follower fetches only those that it lacks.
+pub struct Blob {
+    id: BlobId,
+    since: u64,
+    read: Box<dyn FnOnce() -> Result<Bytes, SnapshotError> + Send>,
+}
+
+impl Blob {
+    /// The largest blob: 1 MiB. A longer value is several blobs. None is empty.
+    pub const BYTES_MAX: usize = 1 << 20;
+
+    /// A blob whose bytes `read` gives. `since` says when they came into the state, for example as
+    /// the index of their entry, and is the same on all nodes: blobs of one time travel together,
+    /// so that a returning follower gets few that it has.
+    pub fn new(
+        id: BlobId,
+        since: u64,
+        read: impl FnOnce() -> Result<Bytes, SnapshotError> + Send + 'static,
+    ) -> Self {
+        Self { id, since, read: Box::new(read) }
+    }
+
+    /// Its name.
+    pub const fn id(&self) -> BlobId {
+        self.id
+    }
+
+    /// When it came into the state.
+    pub const fn since(&self) -> u64 {
+        self.since
+    }
+
+    /// Its bytes.
+    ///
+    /// # Errors
+    ///
+    /// [`SnapshotError`] if they cannot be read.
+    pub fn read(self) -> Result<Bytes, SnapshotError> {
+        (self.read)()
+    }
+}
+
+impl fmt::Debug for Blob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Blob")
+            .field("id", &self.id)
+            .field("since", &self.since)
+            .finish_non_exhaustive()
+    }
+}
+
+/// What [`SnapshotSource::next_part`] gives.
+#[derive(Debug)]
+pub enum SnapshotPart {
+    /// Bytes that each snapshot stores anew.
+    Bytes(Bytes),
+    /// Bytes that a snapshot names.
+    Blob(Blob),
+}
+
+impl SnapshotPart {
+    /// The bytes of either kind.
+    ///
+    /// # Errors
+    ///
+    /// As [`Blob::read`].
+    pub fn read(self) -> Result<Bytes, SnapshotError> {
+        match self {
+            Self::Bytes(bytes) => Ok(bytes),
+            Self::Blob(blob) => blob.read(),
+        }
+    }
+}
+
+/// A snapshot with blobs that is pulled from an iterator.
+pub struct SnapshotParts<I>(I);
+
+impl<I: Iterator<Item = Result<SnapshotPart, SnapshotError>> + Send> SnapshotParts<I> {
+    /// A snapshot of these parts.
+    pub const fn new(parts: I) -> Self {
+        Self(parts)
+    }
+}
+
+impl<I> fmt::Debug for SnapshotParts<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SnapshotParts")
+    }
+}
+
+impl<I: Iterator<Item = Result<SnapshotPart, SnapshotError>> + Send> SnapshotSource
+    for SnapshotParts<I>
+{
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        self.next_part()?.map(SnapshotPart::read).transpose()
+    }
+
+    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
+        self.0.next().transpose()
+    }
+}
