@@ -59,7 +59,12 @@ pub(super) fn persist_all(
     }
     // Zeros for later batches share the sync of this one.
     wal.fill_ahead()?;
-    wal.sync_per_mode(is_urgent)?;
+    if batch.iter().any(|(_, persist)| persist.base().is_some()) {
+        // The host may now remove the earlier snapshot, so no crash must bring its record back.
+        wal.sync()?;
+    } else {
+        wal.sync_per_mode(is_urgent)?;
+    }
     wal.recycle_obsolete()
 }
 
@@ -82,14 +87,14 @@ pub(super) fn remove_group(
     wal.recycle_obsolete()
 }
 
-/// Whether a write must be durable before it is acknowledged in every sync mode: a term, a vote, a
-/// membership, a snapshot.
+/// Whether a write must be durable before it is acknowledged in the sync mode `Normal`: a term, a
+/// vote, a membership.
 fn is_urgent(log: Option<&GroupLog>, persist: &Persist) -> bool {
     let (known, state) = (log.map(|log| log.replay.hard_state()), persist.hard_state());
     let is_same =
         known.is_some_and(|known| (known.term, known.voted_for) == (state.term, state.voted_for));
     let changes = |entry: &Entry| entry.payload.kind() == PayloadKind::Membership;
-    !is_same || persist.base().is_some() || persist.entries().iter().any(changes)
+    !is_same || persist.entries().iter().any(changes)
 }
 
 /// How many of the writes go into one batch, at least one, and how many bytes it may need.
