@@ -26,7 +26,8 @@ use raft_core::codec::{decode_membership, put_varint};
 use raft_core::{
     Applied, Apply, Awaited, Capture, Checksum, Entry, EntryId, Execution, FatalError, Fingerprint,
     GroupId, Index, Payload, PayloadKind, Restore, SessionError, SessionTable, SessionTag,
-    SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotSource, Splittable, StateMachine, Ticket,
+    SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotPart, SnapshotSource, Splittable,
+    StateMachine, Ticket,
 };
 
 pub use self::effects::{Effect, Effects, LogPosition, Placing};
@@ -625,6 +626,13 @@ struct Framed {
 }
 
 impl SnapshotSource for Framed {
+    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
+        match self.prologue.take() {
+            Some(prologue) => Ok(Some(SnapshotPart::Bytes(prologue))),
+            None => self.source.next_part(),
+        }
+    }
+
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
         match self.prologue.take() {
             Some(prologue) => Ok(Some(prologue)),

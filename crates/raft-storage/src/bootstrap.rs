@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use raft_core::{
     Base, EntryId, FatalError, GroupId, HardState, HistoryId, Identity, Index, Membership, Persist,
-    SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Term,
+    SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotSource, StateMachine, Term,
 };
 
 use crate::applier::framed_alone;
@@ -99,7 +99,8 @@ pub(crate) fn first_write(
     membership: &Membership,
     data: &mut dyn SnapshotSource,
 ) -> Result<(SnapshotMeta, Persist), SnapshotError> {
-    manager.build_of(group, FIRST, membership, data).map(begin_with)
+    // The cursor gives no blobs, which a member of an earlier version could not read.
+    manager.build_of(group, FIRST, membership, &mut SnapshotCursor::new(data)).map(begin_with)
 }
 
 fn begin_with(snapshot: SnapshotMeta) -> (SnapshotMeta, Persist) {
@@ -128,7 +129,8 @@ pub fn begin_history(
     let first = membership.id();
     let membership = membership.restored_from(history, first);
     let mut source = applier.freeze().map_err(BootstrapError::StateMachine)?;
-    let snapshot = manager.build_of(group, first, &membership, &mut source);
+    let snapshot =
+        manager.build_of(group, first, &membership, &mut SnapshotCursor::new(&mut source));
     let snapshot = snapshot.map_err(BootstrapError::Snapshot)?;
     let state = HardState { term: first.term, commit: first.index, ..HardState::default() };
     // The note replaces what the replica remembers about its place in the old history.

@@ -105,7 +105,7 @@ pub use self::log_state::LogState;
 pub use self::memory::MemoryStorage;
 pub use self::snapshot::{
     Incoming, NewestSnapshot, Receiver, SnapshotCompression, SnapshotManager, SnapshotStats,
-    SnapshotWork, read_ahead,
+    SnapshotWork, blob_id, read_ahead, read_blob,
 };
 pub use self::storage::{
     DOUBLING_BUCKETS, SYNC_BUCKETS, Storage, StorageStats, SyncMode, SyncStats, Written, write,

@@ -8,16 +8,20 @@
 //!   the manifest before a snapshot that was received is published.
 //! * Chunks of an interrupted fetch are kept, and the next one requests the rest.
 //! * A group keeps its two newest snapshots, the one that its log refers to, and any being read.
+//! * The blobs of a snapshot are durable before it is published, and stay until it is removed.
 //! * A damaged snapshot is reported by name when it is requested, and does not keep a node from
 //!   starting that does not need it.
 
 mod ahead;
+mod blobs;
+mod build;
 mod compression;
 mod files;
 mod hash;
 mod incoming;
 mod manifest;
 mod receive;
+mod source;
 mod stats;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,19 +31,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use raft_core::{
-    Capture, Chunk, ChunkStore, EntryId, GroupId, Membership, SnapshotError, SnapshotId,
-    SnapshotMeta, SnapshotSource, Time,
-};
+use raft_core::{GroupId, SnapshotError, SnapshotId, SnapshotMeta, SnapshotSource, Time};
 
 pub use self::ahead::read_ahead;
+use self::blobs::{BlobList, Blobs};
+pub use self::blobs::{blob_id, read_blob};
 pub use self::compression::SnapshotCompression;
-use self::compression::decompress;
 pub(crate) use self::files::Cache;
-use self::files::{Writer, failed, read_file, read_verified, write_file};
+use self::files::{failed, read_file, read_list, write_file};
 pub use self::incoming::Incoming;
-use self::manifest::{ChunkMeta, Manifest};
+use self::manifest::Manifest;
 pub use self::receive::Receiver;
+use self::source::Source;
 pub use self::stats::{NewestSnapshot, SnapshotStats, SnapshotWork};
 use crate::disk::{Disk, MemoryDisk, OpenMode};
 
@@ -58,8 +61,9 @@ pub struct SnapshotManager {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     compression: SnapshotCompression,
-    /// Held while files are renamed or removed. A thread that needs both locks takes this one
-    /// first.
+    blobs: Arc<Blobs>,
+    /// Held while files are renamed or removed, and while a list of blobs is pinned. A thread that
+    /// needs both locks takes this one first.
     names: Mutex<Names>,
     state: Mutex<State>,
     log_bytes_written: AtomicU64,
@@ -92,30 +96,41 @@ struct State {
 
 #[derive(Clone)]
 struct Published {
+    id: SnapshotId,
     /// Shared with every open source: what is being read is not removed.
     manifest: Arc<Manifest>,
     /// The manifest as it is stored: chunk zero.
     bytes: Bytes,
+    /// Its blobs, which are kept while a clone of this exists.
+    list: Option<Arc<BlobList>>,
     /// When it was built or received, if this process did so and its host called `note_work`.
     at: Option<Time>,
-    /// Read by a peer or a state machine since the last removal of old ones.
+    /// Read by a peer since the last removal of old ones.
     is_in_use: bool,
 }
 
-/// The number of newest snapshots of a group that are always kept.
-const KEPT: usize = 2;
+impl Published {
+    fn new(id: SnapshotId, manifest: Manifest, bytes: Bytes, list: Option<Arc<BlobList>>) -> Self {
+        Self { id, manifest: Arc::new(manifest), bytes, list, at: None, is_in_use: false }
+    }
 
-/// Lets a group build its next snapshot when it is dropped, also by a panic of the state machine.
-struct Building<'a> {
-    manager: &'a SnapshotManager,
-    group: GroupId,
-}
+    fn name(&self) -> String {
+        name(self.manifest.group, self.manifest.last_included.index.get(), self.id)
+    }
 
-impl Drop for Building<'_> {
-    fn drop(&mut self) {
-        self.manager.names().building.remove(&self.group);
+    fn blob_bytes(&self) -> u64 {
+        self.list.as_ref().map_or(0, |list| list.bytes)
+    }
+
+    /// Whether this snapshot would keep much space from being freed, if it stayed beside the next.
+    /// Two without blobs never do, because a node has to have room for them anyway.
+    fn is_costly_beside(&self, next: &Self) -> bool {
+        self.list.is_some() != next.list.is_some() || self.blob_bytes() / 4 > next.blob_bytes() / 3
     }
 }
+
+/// The number of newest snapshots of a group that are kept, unless the older one is costly.
+const KEPT: usize = 2;
 
 impl SnapshotManager {
     /// The snapshots in a directory on the disk of the operating system, which is created if it is
@@ -151,11 +166,16 @@ impl SnapshotManager {
         disk: Arc<dyn Disk>,
         directory: impl Into<PathBuf>,
     ) -> Result<Self, SnapshotError> {
-        let directory = directory.into();
+        let directory: PathBuf = directory.into();
+        let blobs = Arc::new(Blobs::new(Arc::clone(&disk), directory.clone()));
         let (compression, names, state, log_bytes_written) = Default::default();
-        let manager = Self { disk, directory, compression, names, state, log_bytes_written };
+        let manager = Self { disk, directory, compression, blobs, names, state, log_bytes_written };
         manager.create_directory()?;
-        for path in manager.list()? {
+        let files = manager.list()?;
+        for damage in files.iter().filter_map(|path| manager.blobs.load(path).err()) {
+            manager.state().note_blob_error(&damage);
+        }
+        for path in files {
             if path.extension().is_some_and(|extension| extension == "manifest") {
                 manager.load(&path);
             }
@@ -166,7 +186,7 @@ impl SnapshotManager {
                 (group, meta.id),
             );
         }
-        manager.sweep()?;
+        manager.remove_leftovers()?;
         Ok(manager)
     }
 
@@ -185,6 +205,14 @@ impl SnapshotManager {
     #[must_use]
     pub fn with_compression(mut self, compression: SnapshotCompression) -> Self {
         self.compression = compression;
+        self
+    }
+
+    /// Closes files of blobs at this size, so that a test has many.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_blob_file_bytes(self, bytes: u64) -> Self {
+        self.blobs.file_bytes.store(bytes.clamp(1, 1 << 30), Ordering::Relaxed);
         self
     }
 
@@ -235,6 +263,8 @@ impl SnapshotManager {
             count: state.published.len() as u64,
             bytes: held().map(|manifest| manifest.data_bytes()).sum(),
             stored_bytes: held().map(|manifest| manifest.stored_bytes()).sum(),
+            blob_file_bytes: self.blobs.stored_bytes(),
+            newest_blob_bytes: newest.map_or(0, Published::blob_bytes),
             newest: newest.map(|newest| NewestSnapshot {
                 last_included: newest.manifest.last_included,
                 bytes: newest.manifest.data_bytes(),
@@ -248,7 +278,8 @@ impl SnapshotManager {
     /// The size of the largest state that has a snapshot here.
     #[doc(hidden)]
     pub fn largest_bytes(&self) -> u64 {
-        self.state().published.values().map(|it| it.manifest.data_bytes()).max().unwrap_or(0)
+        let bytes = |it: &Published| it.manifest.data_bytes() + it.blob_bytes();
+        self.state().published.values().map(bytes).max().unwrap_or(0)
     }
 
     /// The free space of the disk, if that is known.
@@ -318,9 +349,32 @@ impl SnapshotManager {
         }
     }
 
-    /// Removes the obsolete snapshots of a group, which takes long for a large one.
+    /// Removes the obsolete snapshots of a group and their blobs, which takes long for large ones.
     pub fn remove_old(&self, group: GroupId) {
-        self.prune(group, &self.names());
+        while self.remove_some_old(group) {}
+    }
+
+    /// Does a part of [`remove_old`](Self::remove_old). Returns whether there is more to do.
+    #[doc(hidden)]
+    pub fn remove_some_old(&self, group: GroupId) -> bool {
+        let names = self.names();
+        self.prune(group, &names);
+        self.sweep_blobs(group, true, &names)
+    }
+
+    /// Frees the space of blobs that nothing lists. Returns whether there is more to do.
+    fn sweep_blobs(&self, group: GroupId, copies: bool, names: &MutexGuard<'_, Names>) -> bool {
+        // The snapshot of the log may be damaged. Its blobs stay, in case its files are restored.
+        let state = self.state();
+        let is_listed = |id: &SnapshotId| state.published.contains_key(&(group, *id));
+        let are_lists_known =
+            state.named.get(&group).is_none_or(is_listed) && !names.building.contains(&group);
+        drop(state);
+        are_lists_known
+            && self.blobs.sweep(group, copies).unwrap_or_else(|error| {
+                self.state().note_blob_error(&error);
+                false
+            })
     }
 
     /// Deletes all snapshots of a group that does not run any more, also incomplete ones.
@@ -342,6 +396,7 @@ impl SnapshotManager {
         state.incoming.remove(&group);
         state.damaged.retain(|name, _| !is_own(name));
         drop(state);
+        self.blobs.forget(group);
         let mut files = self.list()?;
         files.retain(|path| path.file_name().is_some_and(|name| is_own(&name.to_string_lossy())));
         // Manifests first, as in `prune`.
@@ -359,130 +414,30 @@ impl SnapshotManager {
         Ok(())
     }
 
-    /// Writes what a state machine froze and publishes it.
-    ///
-    /// # Errors
-    ///
-    /// [`SnapshotError`] of the source or of the disk, or if another of the group is being built.
-    /// Nothing is published then.
-    pub fn build(
-        &self,
-        group: GroupId,
-        capture: &Capture,
-        source: &mut dyn SnapshotSource,
-    ) -> Result<SnapshotMeta, SnapshotError> {
-        self.build_of(group, capture.last_included(), capture.membership(), source)
-    }
-
-    /// As [`build`](Self::build), for any entry and membership.
-    pub(crate) fn build_of(
-        &self,
-        group: GroupId,
-        last_included: EntryId,
-        membership: &Membership,
-        source: &mut dyn SnapshotSource,
-    ) -> Result<SnapshotMeta, SnapshotError> {
-        self.build_with(group, last_included, || membership.clone(), source, Cache::Used)
-    }
-
-    /// As [`build_of`](Self::build_of), with a membership that is known once the source has ended.
-    pub(crate) fn build_with(
-        &self,
-        group: GroupId,
-        last_included: EntryId,
-        membership: impl FnOnce() -> Membership,
-        source: &mut dyn SnapshotSource,
-        cache: Cache,
-    ) -> Result<SnapshotMeta, SnapshotError> {
-        if !self.names().building.insert(group) {
-            let text = format!("another snapshot of group {group} is being built");
-            return Err(SnapshotError::Io(text));
-        }
-        let building = Building { manager: self, group };
-        let data = self.directory.join(format!("{group}.data.building"));
-        let built = self.write_data(source, &data, cache).and_then(|(chunks, digest)| {
-            let (membership, compression) = (membership(), self.compression);
-            let manifest =
-                Manifest { group, last_included, membership, compression, chunks, digest };
-            self.publish_built(manifest, &data)
-        });
-        if built.is_err() {
-            // The disk may be full, so the space is freed at once.
-            let _ = self.disk.remove(&data);
-        }
-        drop(building);
-        let mut state = self.state();
-        match &built {
-            Ok(_) => state.stats.built += 1,
-            Err(error) => state.note_failure(error),
-        }
-        drop(state);
-        built
-    }
-
-    fn write_data(
-        &self,
-        source: &mut dyn SnapshotSource,
-        data: &Path,
-        cache: Cache,
-    ) -> Result<(Vec<ChunkMeta>, [u8; 32]), SnapshotError> {
-        let file = self.disk.open(data, OpenMode::Create);
-        let file = file.map_err(|error| failed("create", data, &error))?;
-        let mut writer = Writer::new(file, data.into(), self.compression, cache);
-        while let Some(bytes) = source.next_chunk()? {
-            writer.write(&bytes)?;
-        }
-        writer.finish()
-    }
-
-    fn publish_built(
-        &self,
-        manifest: Manifest,
-        data: &Path,
-    ) -> Result<SnapshotMeta, SnapshotError> {
-        let (bytes, id) = manifest.encode();
-        let (group, meta) = (manifest.group, manifest.meta(id));
-        let names = self.names();
-        self.state().built.insert(group, id);
-        if self.is_published(group, id) {
-            let _ = self.remove(data);
-        } else {
-            self.publish(id, data, manifest, bytes)?;
-            self.prune(group, &names);
-        }
-        Ok(meta)
-    }
-
+    /// Whether a snapshot is here, and none of its blobs is known to be damaged.
     fn is_published(&self, group: GroupId, id: SnapshotId) -> bool {
-        self.state().published.contains_key(&(group, id))
+        let Some(held) = self.state().published.get(&(group, id)).cloned() else { return false };
+        let checked = held.list.as_ref().map_or(Ok(()), |list| self.blobs.check(group, list));
+        checked.map_err(|error| self.unpublish_if_damaged(&held, error)).is_ok()
     }
 
     /// Publishes a snapshot by renaming its durable data and then its manifest. The caller holds
     /// the `names` lock.
-    fn publish(
-        &self,
-        id: SnapshotId,
-        data: &Path,
-        manifest: Manifest,
-        bytes: Bytes,
-    ) -> Result<(), SnapshotError> {
-        let name = name(manifest.group, manifest.last_included.index.get(), id);
+    fn publish(&self, published: Published, data: &Path) -> Result<(), SnapshotError> {
+        let name = published.name();
         let (to, draft) = (self.path(&name, "data"), self.path(&name, "manifest.draft"));
         let (disk, directory) = (&self.disk, &self.directory);
         let sync =
             || disk.sync_directory(directory).map_err(|error| failed("sync", directory, &error));
         disk.rename(data, &to).map_err(|error| failed("rename", data, &error))?;
         sync()?;
-        write_file(disk.as_ref(), &draft, &bytes)?;
+        write_file(disk.as_ref(), &draft, &published.bytes)?;
         let target = self.path(&name, "manifest");
         disk.rename(&draft, &target).map_err(|error| failed("rename", &draft, &error))?;
         sync()?;
-        let group = manifest.group;
-        let published =
-            Published { manifest: Arc::new(manifest), bytes, at: None, is_in_use: false };
         let mut state = self.state();
         state.damaged.remove(&name);
-        state.published.insert((group, id), published);
+        state.published.insert((published.manifest.group, published.id), published);
         Ok(())
     }
 
@@ -512,14 +467,20 @@ impl SnapshotManager {
         group: GroupId,
         id: SnapshotId,
     ) -> Result<Box<dyn SnapshotSource>, SnapshotError> {
-        let published = self.find(group, id)?;
-        Ok(Box::new(Source { manager: Arc::clone(self), published, id, next: 0 }))
+        let published = self.find(group, id, false)?;
+        Ok(Box::new(Source::new(Arc::clone(self), published)))
     }
 
-    fn find(&self, group: GroupId, id: SnapshotId) -> Result<Published, SnapshotError> {
+    /// `is_for_peer` keeps the snapshot a little longer: a peer holds nothing between chunks.
+    fn find(
+        &self,
+        group: GroupId,
+        id: SnapshotId,
+        is_for_peer: bool,
+    ) -> Result<Published, SnapshotError> {
         let mut state = self.state();
         if let Some(published) = state.published.get_mut(&(group, id)) {
-            published.is_in_use = true;
+            published.is_in_use |= is_for_peer;
             return Ok(published.clone());
         }
         let (begins, ends) = (format!("{group}-"), format!("-{:032x}", id.get()));
@@ -533,9 +494,13 @@ impl SnapshotManager {
     /// cannot be removed now is removed later.
     fn prune(&self, group: GroupId, _: &MutexGuard<'_, Names>) {
         let mut metas = self.list_of(group);
-        metas.truncate(metas.len().saturating_sub(KEPT));
         let mut gone = Vec::new();
         let mut state = self.state();
+        let held = |meta: &SnapshotMeta| state.published.get(&(group, meta.id));
+        let is_costly = matches!(&metas[..], [.., older, newest]
+            if state.named.get(&group) == Some(&newest.id)
+                && held(older).zip(held(newest)).is_some_and(|it| it.0.is_costly_beside(it.1)));
+        metas.truncate(metas.len().saturating_sub(KEPT - usize::from(is_costly)));
         let needed =
             [&state.named, &state.built, &state.fetched].map(|ids| ids.get(&group).copied());
         for meta in metas.iter().filter(|meta| !needed.contains(&Some(meta.id))) {
@@ -603,48 +568,52 @@ impl SnapshotManager {
         let checked = read.and_then(|bytes| {
             let decoded = Manifest::decode(&bytes);
             let (manifest, id) = decoded.map_err(|why| format!("{}: {why}", path.display()))?;
-            self.check_files(named, &manifest, id)?;
-            Ok((manifest, id, bytes))
+            let list = self.check_files(named, &manifest, id)?;
+            Ok(Published::new(id, manifest, bytes, list))
         });
         let mut state = self.state();
         match checked {
-            Ok((manifest, id, bytes)) => {
-                let key = (manifest.group, id);
-                let published =
-                    Published { manifest: Arc::new(manifest), bytes, at: None, is_in_use: false };
-                state.published.insert(key, published);
-            }
+            Ok(held) => drop(state.published.insert((held.manifest.group, held.id), held)),
             Err(why) => state.note_damage(named.into(), why),
         }
     }
 
-    /// Checks that the manifest has the name of its snapshot, and that its data exists.
-    fn check_files(&self, named: &str, manifest: &Manifest, id: SnapshotId) -> Result<(), String> {
+    /// Checks that the manifest has the name of its snapshot, and that its data and its blobs
+    /// exist. Returns their list.
+    fn check_files(
+        &self,
+        named: &str,
+        manifest: &Manifest,
+        id: SnapshotId,
+    ) -> Result<Option<Arc<BlobList>>, String> {
         let own = name(manifest.group, manifest.last_included.index.get(), id);
         if own != named {
             return Err(format!("{}: it is of {own}", self.path(named, "manifest").display()));
         }
         let path = self.path(named, "data");
         let file = self.disk.open(&path, OpenMode::Read);
-        let found = file.and_then(|file| file.bytes());
-        let found = found.map_err(|error| failed("open", &path, &error).to_string())?;
+        let found = file.and_then(|file| Ok((file.bytes()?, file)));
+        let (found, file) = found.map_err(|error| failed("open", &path, &error).to_string())?;
         let expected = manifest.stored_bytes();
-        if found == expected {
-            return Ok(());
+        if found != expected {
+            return Err(format!("{}: {found} bytes, not {expected}", path.display()));
         }
-        Err(format!("{}: {found} bytes, not {expected}", path.display()))
+        let pin = |list| {
+            self.blobs.check(manifest.group, &list).map(|()| self.blobs.pin(manifest.group, list))
+        };
+        let list = read_list(file.as_ref(), &path, manifest);
+        list.and_then(|list| list.map(pin).transpose()).map_err(|error| match error {
+            SnapshotError::Malformed(why) => why,
+            SnapshotError::Io(_) | SnapshotError::Gone | _ => error.to_string(),
+        })
     }
 
     /// Removes the files that no snapshot needs: those of interrupted builds, drafts, data without
     /// its manifest, and partial files for which there is a later snapshot.
-    fn sweep(&self) -> Result<(), SnapshotError> {
+    fn remove_leftovers(&self) -> Result<(), SnapshotError> {
         let files = self.list()?;
         let state = self.state();
-        let of = |(group, id): &(GroupId, SnapshotId), held: &Published| {
-            name(*group, held.manifest.last_included.index.get(), *id)
-        };
-        let known: BTreeSet<String> =
-            state.published.iter().map(|(key, held)| of(key, held)).collect();
+        let known: BTreeSet<String> = state.published.values().map(Published::name).collect();
         let is_held = |name: &str| known.contains(name) || state.damaged.contains_key(name);
         // Names of a group sort by index.
         let is_outrun = |name: &str| {
@@ -665,7 +634,7 @@ impl SnapshotManager {
                 Some((name, "manifest.part" | "data.part")) => !is_outrun(name),
                 Some((_, "manifest.draft" | "data.building")) => false,
                 // A file of another kind does not belong to this manager, so it stays.
-                Some(_) | None => true,
+                Some(_) | None => !file.ends_with(".blobs.draft"),
             };
             if !is_needed {
                 self.remove(path)?;
@@ -677,73 +646,6 @@ impl SnapshotManager {
     fn path(&self, name: &str, ending: &str) -> PathBuf {
         self.directory.join(format!("{name}.{ending}"))
     }
-
-    /// Reads the chunk at this position of the manifest's list, which is its number minus one.
-    fn read_chunk(
-        &self,
-        published: &Published,
-        id: SnapshotId,
-        position: usize,
-    ) -> Result<Bytes, SnapshotError> {
-        let manifest = &published.manifest;
-        let chunk_meta = *manifest.chunks.get(position).ok_or(SnapshotError::Gone)?;
-        let path = self.path(&name(manifest.group, manifest.last_included.index.get(), id), "data");
-        let file = self.disk.open(&path, OpenMode::Read);
-        let file = file.map_err(|error| failed("open", &path, &error))?;
-        let read = read_verified(file.as_ref(), &path, chunk_meta);
-        if let Err(SnapshotError::Malformed(why)) = &read {
-            // It is no longer listed, so that a fetch or a build of the same snapshot may replace
-            // it.
-            let name = name(manifest.group, manifest.last_included.index.get(), id);
-            let mut state = self.state();
-            if state.published.remove(&(manifest.group, id)).is_some() {
-                state.note_damage(name, why.clone());
-            } else if !state.damaged.contains_key(&name) {
-                // The file is short because it was removed during the read.
-                return Err(SnapshotError::Gone);
-            }
-        }
-        read
-    }
-}
-
-impl ChunkStore for SnapshotManager {
-    fn chunk(&self, group: GroupId, id: SnapshotId, number: u32) -> Result<Chunk, SnapshotError> {
-        let published = self.find(group, id)?;
-        let bytes = match number.checked_sub(1) {
-            None => published.bytes,
-            Some(position) => self.read_chunk(&published, id, position as usize)?,
-        };
-        self.state().stats.chunks_served += 1;
-        Ok(Chunk::new(number, bytes))
-    }
-
-    fn log_bytes_written(&self) -> u64 {
-        self.log_bytes_written.load(Ordering::Relaxed)
-    }
-}
-
-/// The data of a snapshot for a state machine.
-struct Source {
-    manager: Arc<SnapshotManager>,
-    published: Published,
-    id: SnapshotId,
-    next: usize,
-}
-
-impl SnapshotSource for Source {
-    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        if self.next == self.published.manifest.chunks.len() {
-            return Ok(None);
-        }
-        let position = self.next;
-        self.next += 1;
-        let stored = self.manager.read_chunk(&self.published, self.id, position)?;
-        let (group, len) = (self.published.manifest.group, stored.len() as u64);
-        self.manager.note_incoming(group, self.id, |it| it.loaded += len);
-        let raw = decompress(stored, self.published.manifest.chunks[position]);
-        raw.map(Some).map_err(SnapshotError::Malformed)
-    }
 }
 
 impl State {
@@ -751,6 +653,12 @@ impl State {
         self.stats.damaged += 1;
         self.stats.last_error = Some(why.clone());
         self.damaged.insert(name, why);
+    }
+
+    /// Records an error with a file of blobs, which need not concern any snapshot.
+    fn note_blob_error(&mut self, error: &SnapshotError) {
+        self.stats.damaged += u64::from(matches!(error, SnapshotError::Malformed(_)));
+        self.stats.last_error = Some(error.to_string());
     }
 
     fn note_failure(&mut self, error: &SnapshotError) {

@@ -252,7 +252,7 @@ fn a_later_version_is_named() {
     disk.put(&manifest, bytes);
     let manager = manager(&disk).unwrap();
     let error = manager.open_source(GROUP, meta.id).err().unwrap().to_string();
-    assert!(error.contains("manifest version 9; this program knows 1"), "{error}");
+    assert!(error.contains("manifest version 9; this program knows up to 2"), "{error}");
 }
 
 /// The snapshot that the log names is kept, however many newer ones there are, until it names

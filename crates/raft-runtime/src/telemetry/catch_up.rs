@@ -86,6 +86,8 @@ struct Behind {
     /// The last leader that has offered a snapshot, and how many of its snapshots the node has
     /// installed, or fetched for so long that the leader removed them.
     spent: Option<(NodeId, u32)>,
+    /// The fewest bytes that were missing when the leader removed a snapshot with blobs.
+    least_missing: u64,
 }
 
 #[derive(Debug)]
@@ -132,9 +134,16 @@ impl Tracker {
         }
         // A newer offer does not end a failure.
         let earlier = behind.fetch.take().filter(|it| it.failure.is_some());
+        let with_blobs = earlier.as_ref().and_then(|it| it.incoming).filter(|it| it.has_blobs);
         let (moved_at, failure) = earlier.map_or((now, None), |it| (it.moved_at, it.failure));
         if failure == Some(FetchFailure::Gone) {
-            behind.spend();
+            // Blobs are kept for the next fetch, so the work is lost only if no fewer are missing.
+            match with_blobs.map(|it| it.total - it.received) {
+                Some(missing) if missing < behind.least_missing => {
+                    (behind.least_missing, behind.spent) = (missing, Some((leader, 0)));
+                }
+                Some(_) | None => behind.spend(),
+            }
         }
         behind.fetch =
             Some(Fetching { id, covered, incoming: None, moved_at, failure, ended_at: None });
@@ -224,7 +233,15 @@ impl Behind {
     fn new(now: Time, applied_before: Index) -> Box<Self> {
         let progress = CatchUp { step: CatchUpStep::Entries, done: 0, total: 0, time_left: None };
         let (samples, peak) = ([(now, 0); 2], (now, 0));
-        Box::new(Self { progress, applied_before, samples, peak, fetch: None, spent: None })
+        Box::new(Self {
+            progress,
+            applied_before,
+            samples,
+            peak,
+            fetch: None,
+            spent: None,
+            least_missing: u64::MAX,
+        })
     }
 
     fn spend(&mut self) {

@@ -7,14 +7,15 @@ use bytes::Bytes;
 use crc_fast::crc32_iscsi;
 use raft_core::{Checksum, SnapshotError};
 
-use super::compression::{SnapshotCompression, compress};
+use super::blobs::BlobList;
+use super::compression::{SnapshotCompression, compress, decompress};
 use super::hash::Sha256;
-use super::manifest::{CHUNK_BYTES, ChunkMeta};
+use super::manifest::{CHUNK_BYTES, ChunkMeta, Manifest};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::file::{read_exact, write_all};
 
 /// Like [`Checksum::of`], but with the instructions of the CPU, because a start reads all chunks.
-fn checksum(bytes: &[u8]) -> Checksum {
+pub(super) fn checksum(bytes: &[u8]) -> Checksum {
     Checksum::new(crc32_iscsi(bytes))
 }
 
@@ -71,6 +72,11 @@ impl Writer {
         let (buffer, chunks) = (Vec::with_capacity(CHUNK_BYTES), Vec::new());
         let (hasher, periodic_sync) = (Sha256::new(), PeriodicSync::default());
         Self { file, path, compression, cache, buffer, chunks, hasher, periodic_sync }
+    }
+
+    /// The number of bytes that were written so far.
+    pub(super) const fn offset(&self) -> u64 {
+        self.chunks.len() as u64 * CHUNK_BYTES as u64 + self.buffer.len() as u64
     }
 
     pub(super) fn write(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
@@ -144,6 +150,25 @@ pub(super) fn read_verified(
         return Err(SnapshotError::Malformed(text));
     }
     Ok(bytes.into())
+}
+
+/// Reads the list of blobs at the end of the data of a snapshot, if it has one.
+pub(super) fn read_list(
+    file: &dyn DiskFile,
+    path: &Path,
+    manifest: &Manifest,
+) -> Result<Option<BlobList>, SnapshotError> {
+    let Some(meta) = manifest.list else { return Ok(None) };
+    let malformed = |why: String| SnapshotError::Malformed(format!("{}: {why}", path.display()));
+    let [first, skipped] = [meta.offset / CHUNK_BYTES as u64, meta.offset % CHUNK_BYTES as u64]
+        .map(|it| usize::try_from(it).expect("the manifest has so many chunks"));
+    let mut bytes = Vec::new();
+    for chunk_meta in &manifest.chunks[first..] {
+        let stored = read_verified(file, path, *chunk_meta)?;
+        bytes.extend_from_slice(&decompress(stored, *chunk_meta).map_err(malformed)?);
+    }
+    let list = BlobList::decode(Bytes::from(bytes).slice(skipped..), meta);
+    list.map(Some).map_err(|error| malformed(error.to_string()))
 }
 
 /// The largest manifest, in bytes: a snapshot of terabytes.

@@ -15,6 +15,8 @@ pub struct Incoming {
     pub loaded: u64,
     /// The free space of the disk at the last chunk, or the last attempt.
     pub free_bytes: u64,
+    /// Whether it includes blobs, which the fetch of a newer snapshot need not repeat.
+    pub has_blobs: bool,
 }
 
 impl SnapshotManager {

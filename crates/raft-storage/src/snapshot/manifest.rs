@@ -9,11 +9,15 @@ use raft_core::codec::{CodecError, Reader, decode_membership, encode_membership,
 use raft_core::{Checksum, EntryId, GroupId, Index, Membership, SnapshotId, SnapshotMeta, Term};
 use sha2::{Digest, Sha256};
 
+use super::blobs::ListMeta;
 use super::compression::SnapshotCompression;
 
 const MAGIC: &[u8; 4] = b"RSM1";
 
 const VERSION: u8 = 1;
+
+/// The version of a snapshot with blobs. Earlier programs refuse it before they replace their log.
+const VERSION_WITH_BLOBS: u8 = 2;
 
 /// Chunks are stored as the state machine wrote them.
 const CODEC_NONE: u8 = 0;
@@ -34,6 +38,8 @@ pub(super) struct Manifest {
     pub(super) chunks: Vec<ChunkMeta>,
     /// SHA-256 of all data, as the state machine wrote it.
     pub(super) digest: [u8; 32],
+    /// Set if the data ends with a list of blobs.
+    pub(super) list: Option<ListMeta>,
 }
 
 /// A chunk as the manifest knows it.
@@ -85,7 +91,7 @@ impl Manifest {
     pub(super) fn encode(&self) -> (Bytes, SnapshotId) {
         let mut out = Vec::new();
         out.put_slice(MAGIC);
-        out.put_u8(VERSION);
+        out.put_u8(if self.list.is_some() { VERSION_WITH_BLOBS } else { VERSION });
         out.put_u8(match self.compression {
             SnapshotCompression::None => CODEC_NONE,
             SnapshotCompression::Zstd => CODEC_ZSTD,
@@ -105,6 +111,10 @@ impl Manifest {
             out.put_u32_le(chunk.checksum.get());
         }
         out.put_slice(&self.digest);
+        if let Some(list) = self.list {
+            put_varint(&mut out, list.offset);
+            put_varint(&mut out, list.run_bytes);
+        }
         let id = id_of(&out);
         let checksum = Checksum::of(&out);
         out.put_u32_le(checksum.get());
@@ -130,8 +140,9 @@ impl Manifest {
         }
         let id = id_of(&body);
         let version = body[MAGIC.len()];
-        if version != VERSION {
-            return Err(format!("manifest version {version}; this program knows {VERSION}"));
+        if !(VERSION..=VERSION_WITH_BLOBS).contains(&version) {
+            let known = VERSION_WITH_BLOBS;
+            return Err(format!("manifest version {version}; this program knows up to {known}"));
         }
         let codec = body.get(MAGIC.len() + 1).copied();
         let compression = match codec {
@@ -143,11 +154,15 @@ impl Manifest {
             }
             None => return Err("a codec was expected".into()),
         };
-        let fields = Self::take(compression, body.slice(MAGIC.len() + 2..));
+        let fields = Self::take(version, compression, body.slice(MAGIC.len() + 2..));
         fields.map(|manifest| (manifest, id)).map_err(|error| error.to_string())
     }
 
-    fn take(compression: SnapshotCompression, body: Bytes) -> Result<Self, CodecError> {
+    fn take(
+        version: u8,
+        compression: SnapshotCompression,
+        body: Bytes,
+    ) -> Result<Self, CodecError> {
         let mut reader = Reader::new(body);
         let group = GroupId::new(reader.varint("group")?);
         let term = Term::new(reader.varint("term")?);
@@ -169,8 +184,18 @@ impl Manifest {
         }
         let digest = reader.slice("digest", 32)?;
         let digest = *digest.first_chunk().expect("as many as asked for");
+        let mut manifest =
+            Self { group, last_included, membership, compression, chunks, digest, list: None };
+        if version == VERSION_WITH_BLOBS {
+            let offset = reader.varint("start of the list of blobs")?;
+            if offset >= manifest.data_bytes() {
+                return Err(CodecError::Invalid("start of the list of blobs", offset));
+            }
+            let run_bytes = length(&mut reader, 1, CHUNK_BYTES)?.into();
+            manifest.list = Some(ListMeta { offset, run_bytes });
+        }
         reader.finish()?;
-        Ok(Self { group, last_included, membership, compression, chunks, digest })
+        Ok(manifest)
     }
 }
 

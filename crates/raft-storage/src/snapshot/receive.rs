@@ -5,6 +5,7 @@
 //!   keeps what matches the manifest, and requests the rest.
 //! * Only durable data is accepted: it is synced before it is read back, and discarded after a
 //!   failed sync.
+//! * The data ends with the list of blobs, if there are any. Those that this node lacks follow.
 //! * Only the latest receiver of a group may publish a snapshot.
 
 use std::collections::BTreeSet;
@@ -15,11 +16,12 @@ use std::sync::{Arc, MutexGuard};
 use bytes::Bytes;
 use raft_core::{Chunk, ChunkSink, FetchOutcome, GroupId, SnapshotError, SnapshotMeta};
 
+use super::blobs::BlobFetch;
 use super::compression::decompress;
-use super::files::{PeriodicSync, failed, read_file, read_verified, write_file};
+use super::files::{PeriodicSync, failed, read_file, read_list, read_verified, write_file};
 use super::hash::Sha256;
 use super::manifest::Manifest;
-use super::{Incoming, Names, SnapshotManager, name};
+use super::{Incoming, Names, Published, SnapshotManager, name};
 use crate::disk::{DiskFile, OpenMode};
 use crate::file::write_all;
 
@@ -32,6 +34,8 @@ pub struct Receiver {
     number: u64,
     is_published: bool,
     partial: Option<PartialSnapshot>,
+    /// Set once all data of a snapshot with blobs has arrived.
+    blobs: Option<BlobFetch>,
 }
 
 /// The manifest and the chunks that have arrived.
@@ -57,12 +61,15 @@ impl Receiver {
         let is_published = manager.is_published(group, meta.id);
         let (meta, shared) = (meta.clone(), Arc::clone(manager));
         let mut receiver =
-            Self { manager: shared, group, meta, number, is_published, partial: None };
+            Self { manager: shared, group, meta, number, is_published, partial: None, blobs: None };
         if !is_published {
             receiver.clear_others()?;
+            // Failed fetches must not fill the disk with blobs that have become obsolete since.
+            manager.sweep_blobs(group, true, &names);
             receiver.resume();
         }
         drop(names);
+        receiver.begin_blobs()?;
         Ok(receiver)
     }
 
@@ -117,6 +124,62 @@ impl Receiver {
         let incoming = Incoming { id, total, received, free_bytes, ..Incoming::default() };
         self.manager.state().incoming.insert(self.group, incoming);
         self.partial = Some(partial);
+    }
+
+    /// Goes on to the blobs if all data has arrived.
+    fn begin_blobs(&mut self) -> Result<(), SnapshotError> {
+        let Some(partial) = self.partial.as_ref().filter(|it| it.missing.is_empty()) else {
+            return Ok(());
+        };
+        let list = match read_list(partial.file.as_ref(), &partial.data, &partial.manifest) {
+            Ok(Some(list)) => list,
+            Ok(None) => return Ok(()),
+            Err(error) => {
+                self.partial = None;
+                return self.discard().and(Err(error));
+            }
+        };
+        let names = self.names()?;
+        let (fetch, [total, present]) = BlobFetch::begin(&self.manager.blobs, self.group, list);
+        drop(names);
+        self.blobs = Some(fetch);
+        self.manager.note_incoming(self.group, self.meta.id, |it| {
+            (it.total, it.received) = (it.total + total, it.received + present);
+            it.has_blobs = true;
+        });
+        Ok(())
+    }
+
+    /// Makes the blobs that have arrived durable.
+    fn close_blobs(&mut self) -> Result<(), SnapshotError> {
+        let Some(mut fetch) = self.blobs.take() else { return Ok(()) };
+        // The lock keeps a file from appearing after its group was deleted.
+        let names = fetch.writer.is_open().then(|| self.names()).transpose()?;
+        fetch.writer.close()?;
+        drop(names);
+        self.blobs = Some(fetch);
+        Ok(())
+    }
+
+    /// Takes the run of blobs at this position behind the data.
+    fn accept_blobs(&mut self, position: usize, bytes: &[u8]) -> Result<(), SnapshotError> {
+        let Some(fetch) = &mut self.blobs else { return Ok(()) };
+        if !fetch.accept(position, bytes)? {
+            return Ok(());
+        }
+        if fetch.writer.is_full() {
+            self.close_blobs()?;
+        }
+        self.note_received(bytes.len() as u64);
+        Ok(())
+    }
+
+    fn note_received(&self, bytes: u64) {
+        let free_bytes = self.manager.free_bytes().unwrap_or(u64::MAX);
+        self.manager.note_incoming(self.group, self.meta.id, |it| {
+            (it.received, it.free_bytes) = (it.received + bytes, free_bytes);
+        });
+        self.manager.state().stats.chunks_received += 1;
     }
 
     /// Opens or creates the data file, and finds out which chunks are missing or do not match the
@@ -226,7 +289,11 @@ impl Receiver {
     }
 
     fn publish(&mut self) -> Result<(), SnapshotError> {
-        let partial = self.partial.take().filter(|partial| partial.missing.is_empty());
+        self.close_blobs()?;
+        let has_blobs = self.blobs.as_ref().is_some_and(|fetch| fetch.wanted().is_none());
+        let is_complete =
+            |it: &PartialSnapshot| it.missing.is_empty() && has_blobs == it.manifest.list.is_some();
+        let partial = self.partial.take().filter(is_complete);
         let partial =
             partial.ok_or_else(|| SnapshotError::malformed("expected every chunk of it"))?;
         let PartialSnapshot { manifest, bytes, data, mut file, .. } = partial;
@@ -251,10 +318,18 @@ impl Receiver {
             self.discard()?;
             return Err(SnapshotError::malformed("expected the data that the manifest describes"));
         }
-        let names = self.names()?;
-        if !self.manager.is_published(self.group, self.meta.id) {
-            self.manager.publish(self.meta.id, &data, manifest, bytes)?;
+        let (group, id) = (self.group, self.meta.id);
+        if let Some(fetch) = &self.blobs {
+            fetch.verify(|len| {
+                self.manager.note_incoming(group, id, |it| it.verified += len as u64);
+            })?;
         }
+        let names = self.names()?;
+        if !self.manager.is_published(group, id) {
+            let list = self.blobs.as_ref().map(|fetch| Arc::clone(&fetch.list));
+            self.manager.publish(Published::new(id, manifest, bytes, list), &data)?;
+        }
+        self.manager.blobs.end_fetches(group);
         // If this fails, the next fetch removes the file.
         let _ = self.manager.disk.remove(&self.path("manifest.part"));
         self.keep();
@@ -285,16 +360,8 @@ fn make_durable(file: &mut dyn DiskFile) -> io::Result<()> {
     file.drop_cache()
 }
 
-impl ChunkSink for Receiver {
-    fn wanted(&self) -> Option<u32> {
-        match &self.partial {
-            _ if self.is_published => None,
-            None => Some(0),
-            Some(partial) => partial.missing.first().copied(),
-        }
-    }
-
-    fn accept(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
+impl Receiver {
+    fn take_chunk(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
         if !chunk.verify() {
             return Err(SnapshotError::malformed("expected a chunk that matches its checksum"));
         }
@@ -302,10 +369,14 @@ impl ChunkSink for Receiver {
         let Some(partial) = self.partial.as_mut().filter(|_| number > 0) else {
             if number == 0 && self.partial.is_none() && !self.is_published {
                 self.begin(chunk.bytes)?;
+                self.begin_blobs()?;
                 self.manager.state().stats.chunks_received += 1;
             }
             return Ok(());
         };
+        if let Some(position) = (number as usize).checked_sub(1 + partial.manifest.chunks.len()) {
+            return self.accept_blobs(position, &chunk.bytes);
+        }
         if !partial.missing.contains(&number) {
             return Ok(());
         }
@@ -325,12 +396,38 @@ impl ChunkSink for Receiver {
             return Err(error);
         }
         partial.missing.remove(&number);
-        let free_bytes = self.manager.free_bytes().unwrap_or(u64::MAX);
-        self.manager.note_incoming(self.group, self.meta.id, |it| {
-            (it.received, it.free_bytes) = (it.received + u64::from(chunk_meta.len), free_bytes);
-        });
-        self.manager.state().stats.chunks_received += 1;
+        self.begin_blobs()?;
+        self.note_received(chunk_meta.len.into());
         Ok(())
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        // If this fails, the next fetch requests these blobs again.
+        let _ = self.close_blobs();
+    }
+}
+
+impl ChunkSink for Receiver {
+    fn wanted(&self) -> Option<u32> {
+        match &self.partial {
+            _ if self.is_published => None,
+            None => Some(0),
+            Some(partial) => partial.missing.first().copied().or_else(|| {
+                let position = self.blobs.as_ref()?.wanted()?;
+                u32::try_from(1 + partial.manifest.chunks.len() + position).ok()
+            }),
+        }
+    }
+
+    fn accept(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
+        self.take_chunk(chunk).inspect_err(|error| {
+            if matches!(error, SnapshotError::Io(_)) {
+                // The disk may be full, and the next attempt can sweep only with a list.
+                self.manager.blobs.end_earlier_fetches(self.group);
+            }
+        })
     }
 
     /// Publishes a complete snapshot; partial files are kept for the next fetch. To get the error,

@@ -16,6 +16,10 @@ pub struct SnapshotStats {
     pub bytes: u64,
     /// Bytes of their data on the disk.
     pub stored_bytes: u64,
+    /// Bytes of the files of their blobs, which they share. The other sizes leave these out.
+    pub blob_file_bytes: u64,
+    /// Bytes of the blobs that the newest names.
+    pub newest_blob_bytes: u64,
     /// The newest of them, by its last entry.
     pub newest: Option<NewestSnapshot>,
     /// Duration of the latest successful build.
@@ -38,7 +42,7 @@ pub struct SnapshotStats {
     pub removed: u64,
     /// Failed builds and fetches.
     pub failed: u64,
-    /// Snapshots that were found damaged, when the manager was opened or they were read.
+    /// Snapshots and files of blobs that were found damaged, at the start or when they were read.
     pub damaged: u64,
     /// The last error of a build or a fetch, or the last damage found.
     pub last_error: Option<String>,

@@ -32,7 +32,9 @@ impl Tracker {
         let [received, verified, loaded] = mib.map(|it| it << 20);
         self.leader_commit = Index::new(commit);
         let (total, free_bytes) = (1000 << 20, 1000 << 20);
-        let incoming = |id| Some(Incoming { id, total, received, verified, loaded, free_bytes });
+        let incoming = |id| {
+            Some(Incoming { id, total, received, verified, loaded, free_bytes, has_blobs: false })
+        };
         self.observe(at(seconds), Index::new(applied), incoming);
         self.progress().map(|it| it.to_string()).unwrap_or_default()
     }
@@ -139,6 +141,29 @@ fn snapshots_that_the_leader_removes_during_their_fetches_count_too() {
     for round in 1..=3 {
         it.fetches(at(round), node(1), &snapshot(100 * round));
         assert_eq!(it.says(round).contains("snapshot after 2"), round == 3);
+        it.fetch_failed(at(round), FetchFailure::Gone);
+    }
+}
+
+#[test]
+fn a_removed_snapshot_with_blobs_counts_only_if_no_fewer_are_missing_than_before() {
+    let mut it = Tracker::new();
+    let rounds = [
+        (900, false),
+        (800, false),
+        (800, false),
+        (700, false),
+        (750, false),
+        (700, false),
+        (0, true),
+    ];
+    for (round, (missing, is_trouble)) in (1..).zip(rounds) {
+        it.fetches(at(round), node(1), &snapshot(100 * round));
+        assert_eq!(it.says(round).contains("snapshot after 2"), is_trouble, "round {round}");
+        let (total, received, free_bytes) = (1000, 1000 - missing, u64::MAX);
+        let incoming =
+            Incoming { total, received, free_bytes, has_blobs: true, ..Incoming::default() };
+        it.observe(at(round), Index::ZERO, |_| Some(incoming));
         it.fetch_failed(at(round), FetchFailure::Gone);
     }
 }

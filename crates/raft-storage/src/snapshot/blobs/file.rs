@@ -1,0 +1,190 @@
+//! A file of blobs: the blobs back to back, then a table of their ids. It is written as a draft,
+//! synced and renamed. `docs/internals/SNAPSHOT_FORMAT.md` describes it.
+
+use std::collections::BTreeSet;
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use raft_core::{BlobId, GroupId, SnapshotError};
+
+use super::Blobs;
+use super::id::is_valid;
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::file::{read_exact, write_all};
+use crate::snapshot::files::{PeriodicSync, checksum, failed};
+
+const MAGIC: &[u8; 4] = b"RBF1";
+
+/// The number of blobs, the magic and the checksum of the table.
+pub(super) const FOOTER_BYTES: usize = 12;
+
+/// Blobs are collected up to this size for one write.
+const BUFFER_BYTES: usize = 256 << 10;
+
+pub(super) fn name(group: GroupId, number: u64) -> String {
+    format!("{group}.{number:016x}.blobs")
+}
+
+/// The group and the number of a file, if it has a name that [`name`] gives.
+pub(super) fn parse_name(path: &Path) -> Option<(GroupId, u64)> {
+    let whole = path.file_name()?.to_str()?;
+    let (group, number) = whole.strip_suffix(".blobs")?.split_once('.')?;
+    let [group, number] = [group, number].map(|it| u64::from_str_radix(it, 16).ok());
+    Some((GroupId::new(group?), number?)).filter(|it| name(it.0, it.1) == whole)
+}
+
+/// Reads the ids of the blobs in a file, in their order, and the length of the file.
+pub(super) fn read_table(
+    disk: &dyn Disk,
+    path: &Path,
+) -> Result<(Vec<BlobId>, u64), SnapshotError> {
+    let file = disk.open(path, OpenMode::Read).map_err(|error| failed("open", path, &error))?;
+    let len = file.bytes().map_err(|error| failed("measure", path, &error))?;
+    let damaged = || SnapshotError::Malformed(format!("{}: its table is damaged", path.display()));
+    let read_end = |bytes: usize| {
+        let offset = len.checked_sub(bytes as u64).ok_or_else(damaged)?;
+        let mut end = vec![0; bytes];
+        read_exact(file.as_ref(), &mut end, offset)
+            .map_err(|error| failed("read", path, &error))?;
+        Ok::<_, SnapshotError>(end)
+    };
+    let count = u32::from_le_bytes(*read_end(FOOTER_BYTES)?.first_chunk().expect("it was read"));
+    let ids_bytes = (count as usize).saturating_mul(BlobId::ENCODED_BYTES);
+    let table = read_end(ids_bytes.saturating_add(FOOTER_BYTES))?;
+    let ids: Vec<_> =
+        table[..ids_bytes].as_chunks().0.iter().map(|id| BlobId::from_bytes(*id)).collect();
+    let content: u64 = ids.iter().map(|id| id.size() as u64).sum();
+    let is_intact = table == encode_table(&ids)
+        && content + table.len() as u64 == len
+        && u32::try_from(len).is_ok()
+        && ids.iter().copied().all(is_valid);
+    if is_intact { Ok((ids, len)) } else { Err(damaged()) }
+}
+
+fn encode_table(ids: &[BlobId]) -> Vec<u8> {
+    let mut table: Vec<u8> = ids.iter().flat_map(|id| id.to_bytes()).collect();
+    table.extend(u32::try_from(ids.len()).expect("a file is small").to_le_bytes());
+    table.extend(MAGIC);
+    table.extend(checksum(&table).get().to_le_bytes());
+    table
+}
+
+/// Writes blobs into new files. After an error, the blobs of the open file are lost.
+pub(in crate::snapshot) struct BlobWriter {
+    blobs: Arc<Blobs>,
+    group: GroupId,
+    draft: Option<Draft>,
+}
+
+/// An open file, which is removed unless it was closed.
+struct Draft {
+    disk: Arc<dyn Disk>,
+    number: u64,
+    path: PathBuf,
+    file: Box<dyn DiskFile>,
+    ids: Vec<BlobId>,
+    sorted_ids: BTreeSet<BlobId>,
+    written: u64,
+    buffer: Vec<u8>,
+    periodic_sync: PeriodicSync,
+    is_closed: bool,
+}
+
+impl BlobWriter {
+    pub(in crate::snapshot) fn new(blobs: &Arc<Blobs>, group: GroupId) -> Self {
+        Self { blobs: Arc::clone(blobs), group, draft: None }
+    }
+
+    /// Whether a blob is stored, or will be once the open file is closed.
+    pub(in crate::snapshot) fn has(&self, id: BlobId) -> bool {
+        self.blobs.has(self.group, id)
+            || self.draft.as_ref().is_some_and(|draft| draft.sorted_ids.contains(&id))
+    }
+
+    pub(in crate::snapshot) const fn is_open(&self) -> bool {
+        self.draft.is_some()
+    }
+
+    /// Whether the open file should be closed.
+    pub(in crate::snapshot) fn is_full(&self) -> bool {
+        let bytes = self.draft.as_ref().map(|it| it.written + it.buffer.len() as u64);
+        bytes.is_some_and(|bytes| bytes >= self.blobs.file_bytes())
+    }
+
+    /// Adds a blob whose bytes the caller has compared with its id.
+    pub(in crate::snapshot) fn push(
+        &mut self,
+        id: BlobId,
+        bytes: &[u8],
+    ) -> Result<(), SnapshotError> {
+        let mut draft = self.draft.take().map_or_else(|| self.create(), Ok)?;
+        draft.ids.push(id);
+        draft.sorted_ids.insert(id);
+        draft.buffer.extend_from_slice(bytes);
+        if draft.buffer.len() >= BUFFER_BYTES {
+            draft.flush()?;
+        }
+        self.draft = Some(draft);
+        Ok(())
+    }
+
+    fn create(&self) -> Result<Draft, SnapshotError> {
+        let number = self.blobs.next_file.fetch_add(1, Ordering::Relaxed);
+        let path = self.blobs.path(self.group, number).with_extension("blobs.draft");
+        let disk = Arc::clone(&self.blobs.disk);
+        let file = disk.open(&path, OpenMode::Create);
+        let file = file.map_err(|error| failed("create", &path, &error))?;
+        let (ids, sorted_ids, written, buffer, periodic_sync, is_closed) = Default::default();
+        Ok(Draft {
+            disk,
+            number,
+            path,
+            file,
+            ids,
+            sorted_ids,
+            written,
+            buffer,
+            periodic_sync,
+            is_closed,
+        })
+    }
+
+    /// Makes the open file durable under its name. Only then do its blobs count as stored.
+    pub(in crate::snapshot) fn close(&mut self) -> Result<(), SnapshotError> {
+        let Some(mut draft) = self.draft.take() else { return Ok(()) };
+        draft.buffer.extend(encode_table(&draft.ids));
+        draft.flush()?;
+        draft.file.sync_data().map_err(|error| failed("sync", &draft.path, &error))?;
+        let (disk, directory) = (&self.blobs.disk, &self.blobs.directory);
+        let path = self.blobs.path(self.group, draft.number);
+        disk.rename(&draft.path, &path).map_err(|error| failed("rename", &draft.path, &error))?;
+        draft.path = path;
+        disk.sync_directory(directory).map_err(|error| failed("sync", directory, &error))?;
+        draft.is_closed = true;
+        self.blobs.add_file(self.group, draft.number, &draft.ids, draft.written);
+        Ok(())
+    }
+}
+
+impl Draft {
+    fn flush(&mut self) -> Result<(), SnapshotError> {
+        let (file, len) = (self.file.as_mut(), self.buffer.len() as u64);
+        write_all(file, &mut [IoSlice::new(&self.buffer)], self.written)
+            .map_err(|error| failed("write", &self.path, &error))?;
+        self.periodic_sync.wrote(file, len).map_err(|error| failed("sync", &self.path, &error))?;
+        self.written += len;
+        self.buffer.clear();
+        Ok(())
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        if !self.is_closed {
+            // The disk may be full. If this fails, the next start or sweep removes the file.
+            let _ = self.disk.remove(&self.path);
+        }
+    }
+}

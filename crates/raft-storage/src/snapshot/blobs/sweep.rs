@@ -1,0 +1,191 @@
+//! Frees the space of garbage: the blobs that no snapshot, reader or latest fetch lists.
+//!
+//! A sweep removes the files that have only garbage. While the others take too much space, it
+//! copies the blobs of the emptiest into a new file, and removes them once that is durable. It must
+//! not run beside a build of its group, whose list is not complete, nor while a list is pinned.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use raft_core::{GroupId, SnapshotError};
+
+use super::{BlobList, BlobReader, BlobWriter, Blobs, Stock};
+use crate::snapshot::files::failed;
+
+/// The fetch whose blobs are kept although it has ended, so that the next one need not repeat it.
+#[derive(Default)]
+pub(super) enum LastFetch {
+    #[default]
+    None,
+    /// An earlier process may have been fetching, so nothing is known to be garbage.
+    Unknown,
+    Listed {
+        _pin: Arc<BlobList>,
+    },
+}
+
+/// One call copies at most the blobs of this many full files, so that other work need not wait.
+const FILES_PER_CALL: u64 = 4;
+
+/// A file is small if it has less than this share of a full one. So many are joined.
+const SMALL_FILES: u64 = 16;
+
+/// The use of one file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Usage {
+    file: u64,
+    bytes: u64,
+    /// The bytes that the file would have without its garbage.
+    live: u64,
+}
+
+/// The files to copy, in order: the emptiest, until all take at most 1.5 times what is live, and
+/// the small ones if there are many.
+fn to_copy(mut files: Vec<Usage>, full_bytes: u64) -> Vec<Usage> {
+    let share = |usage: &Usage| (u128::from(usage.live) << 32) / u128::from(usage.bytes.max(1));
+    files.sort_by_key(share);
+    let live: u64 = files.iter().map(|usage| usage.live).sum();
+    let mut garbage = files.iter().map(|usage| usage.bytes).sum::<u64>() - live;
+    let is_small = |usage: &Usage| usage.bytes < full_bytes / SMALL_FILES;
+    let joins = files.iter().filter(|usage| is_small(usage)).count() as u64 >= SMALL_FILES;
+    files.retain(|usage| {
+        let is_chosen = garbage > live / 2 || joins && is_small(usage);
+        garbage -= if is_chosen { usage.bytes - usage.live } else { 0 };
+        is_chosen
+    });
+    files
+}
+
+impl Stock {
+    /// Forgets the garbage. Returns the use of each file without a suspect blob: the others cannot
+    /// be copied.
+    fn drop_garbage(&mut self) -> Vec<Usage> {
+        self.pins.retain(|pin| pin.strong_count() > 0);
+        for list in self.pins.iter().filter_map(std::sync::Weak::upgrade) {
+            for id in list.ids() {
+                self.places.entry(id).and_modify(|place| place.is_listed = true);
+            }
+        }
+        let mut live: BTreeMap<u64, (u64, bool)> = BTreeMap::new();
+        self.places.retain(|id, place| {
+            if place.is_listed {
+                let (bytes, is_suspect) = live.entry(place.file).or_default();
+                *bytes += (id.size() + raft_core::BlobId::ENCODED_BYTES) as u64;
+                *is_suspect |= place.is_suspect;
+            }
+            std::mem::take(&mut place.is_listed)
+        });
+        let usage = |(file, bytes): (&u64, &u64)| match live.get(file) {
+            None => Some(Usage { file: *file, bytes: *bytes, live: 0 }),
+            Some((live, false)) => {
+                let live = live + super::file::FOOTER_BYTES as u64;
+                Some(Usage { file: *file, bytes: *bytes, live })
+            }
+            Some((_, true)) => None,
+        };
+        self.files.iter().filter_map(usage).collect()
+    }
+}
+
+impl Blobs {
+    /// Keeps the blobs of a list for as long as the result exists. No sweep may run meanwhile.
+    pub(in crate::snapshot) fn pin(&self, group: GroupId, list: BlobList) -> Arc<BlobList> {
+        let list = Arc::new(list);
+        self.with(group, |stock| stock.pins.push(Arc::downgrade(&list)));
+        list
+    }
+
+    /// Lets sweeps remove what fetches have brought, except for one that is under way.
+    pub(in crate::snapshot) fn end_fetches(&self, group: GroupId) {
+        self.groups().entry(group).and_modify(|stock| stock.last_fetch = LastFetch::None);
+    }
+
+    /// Lets sweeps remove what the fetches of an earlier process have brought.
+    pub(in crate::snapshot) fn end_earlier_fetches(&self, group: GroupId) {
+        self.groups().entry(group).and_modify(|stock| {
+            if matches!(stock.last_fetch, LastFetch::Unknown) {
+                stock.last_fetch = LastFetch::None;
+            }
+        });
+    }
+
+    /// Frees some space, by copying only if `copies`. Returns whether another call would free more.
+    pub(in crate::snapshot) fn sweep(
+        self: &Arc<Self>,
+        group: GroupId,
+        copies: bool,
+    ) -> Result<bool, SnapshotError> {
+        let mut groups = self.groups();
+        let known =
+            groups.get_mut(&group).filter(|it| !matches!(it.last_fetch, LastFetch::Unknown));
+        let usage = known.map(Stock::drop_garbage).unwrap_or_default();
+        drop(groups);
+        let (dead, alive): (Vec<_>, Vec<_>) = usage.into_iter().partition(|usage| usage.live == 0);
+        dead.iter().try_for_each(|usage| self.remove_file(group, usage))?;
+        let chosen = if copies { to_copy(alive, self.file_bytes()) } else { Vec::new() };
+        let (mut writer, mut reader) = (BlobWriter::new(self, group), BlobReader::new(group));
+        let close = |writer: &mut BlobWriter, emptied: &mut Vec<Usage>| {
+            writer.close()?;
+            emptied.drain(..).try_for_each(|usage| self.remove_file(group, &usage))
+        };
+        let (mut emptied, mut buffer, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut chosen = chosen.into_iter();
+        while bytes < FILES_PER_CALL * self.file_bytes()
+            && let Some(usage) = chosen.next()
+        {
+            for (_, id) in self.with(group, |stock| stock.in_files(|file| file == usage.file)) {
+                if writer.is_full() {
+                    close(&mut writer, &mut emptied)?;
+                }
+                buffer.clear();
+                reader.read(self, id, &mut buffer)?;
+                writer.push(id, &buffer)?;
+            }
+            emptied.push(usage);
+            bytes += usage.live;
+        }
+        close(&mut writer, &mut emptied)?;
+        Ok(chosen.next().is_some())
+    }
+
+    fn remove_file(&self, group: GroupId, usage: &Usage) -> Result<(), SnapshotError> {
+        let path = self.path(group, usage.file);
+        match self.disk.remove_in_background(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(failed("remove", &path, &error));
+            }
+            Ok(()) | Err(_) => {}
+        }
+        self.with(group, |stock| stock.files.remove(&usage.file));
+        self.stored_bytes.fetch_sub(usage.bytes, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn copied(files: &[(u64, u64)]) -> Vec<u64> {
+        let usage =
+            |(file, (bytes, live)): (u64, &(u64, u64))| Usage { file, bytes: *bytes, live: *live };
+        to_copy((0..).zip(files).map(usage).collect(), 1600).iter().map(|it| it.file).collect()
+    }
+
+    #[test]
+    fn the_emptiest_files_are_copied_until_garbage_is_a_third() {
+        assert_eq!(copied(&[(1500, 1000), (1500, 1000)]), [0; 0]);
+        assert_eq!(copied(&[(1500, 1000), (1500, 999)]), [1]);
+        assert_eq!(copied(&[(1600, 800), (1600, 100), (200, 190), (3200, 400)]), [1, 3, 0]);
+    }
+
+    #[test]
+    fn small_files_are_joined_once_there_are_many() {
+        assert_eq!(copied(&[(99, 99); 15]), [0; 0]);
+        assert_eq!(copied(&[(100, 100); 16]), [0; 0]);
+        let files = [&[(1600, 1500)][..], &[(99, 99); 16]].concat();
+        assert_eq!(copied(&files), (1..=16).collect::<Vec<_>>());
+    }
+}

@@ -1,0 +1,160 @@
+//! Builds a snapshot: writes its data, and those of its blobs that this node lacks.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use raft_core::{
+    Capture, EntryId, GroupId, Membership, SnapshotError, SnapshotMeta, SnapshotPart,
+    SnapshotSource,
+};
+
+use super::blobs::{BlobList, BlobWriter, ListEncoder, ListMeta, read_blob};
+use super::files::{Cache, Writer, failed};
+use super::manifest::{CHUNK_BYTES, Manifest};
+use super::{Published, SnapshotManager};
+use crate::disk::OpenMode;
+
+/// Lets a group build its next snapshot when it is dropped, also by a panic of the state machine.
+struct Building<'a> {
+    manager: &'a SnapshotManager,
+    group: GroupId,
+}
+
+impl Drop for Building<'_> {
+    fn drop(&mut self) {
+        self.manager.names().building.remove(&self.group);
+    }
+}
+
+impl SnapshotManager {
+    /// Writes what a state machine froze and publishes it.
+    ///
+    /// # Errors
+    ///
+    /// [`SnapshotError`] of the source or of the disk, or if another of the group is being built.
+    /// Nothing is published then.
+    pub fn build(
+        &self,
+        group: GroupId,
+        capture: &Capture,
+        source: &mut dyn SnapshotSource,
+    ) -> Result<SnapshotMeta, SnapshotError> {
+        self.build_of(group, capture.last_included(), capture.membership(), source)
+    }
+
+    /// As [`build`](Self::build), for any entry and membership.
+    pub(crate) fn build_of(
+        &self,
+        group: GroupId,
+        last_included: EntryId,
+        membership: &Membership,
+        source: &mut dyn SnapshotSource,
+    ) -> Result<SnapshotMeta, SnapshotError> {
+        self.build_with(group, last_included, || membership.clone(), source, Cache::Used)
+    }
+
+    /// As [`build_of`](Self::build_of), with a membership that is known once the source has ended.
+    pub(crate) fn build_with(
+        &self,
+        group: GroupId,
+        last_included: EntryId,
+        membership: impl FnOnce() -> Membership,
+        source: &mut dyn SnapshotSource,
+        cache: Cache,
+    ) -> Result<SnapshotMeta, SnapshotError> {
+        if !self.names().building.insert(group) {
+            let text = format!("another snapshot of group {group} is being built");
+            return Err(SnapshotError::Io(text));
+        }
+        let building = Building { manager: self, group };
+        let data = self.directory.join(format!("{group}.data.building"));
+        let write = || {
+            let file = self.disk.open(&data, OpenMode::Create);
+            let file = file.map_err(|error| failed("create", &data, &error))?;
+            let mut writer = Writer::new(file, data.clone(), self.compression, cache);
+            let (list, blobs) = self.write_parts(group, source, &mut writer)?.unzip();
+            let (chunks, digest) = writer.finish()?;
+            let (membership, compression) = (membership(), self.compression);
+            let manifest =
+                Manifest { group, last_included, membership, compression, chunks, digest, list };
+            self.publish_built(manifest, blobs, &data)
+        };
+        let built = write();
+        // A node that builds a snapshot has got on without the one that it was fetching.
+        self.blobs.end_fetches(group);
+        if built.is_err() {
+            // The disk may be full, so the space is freed at once.
+            let _ = self.disk.remove(&data);
+        }
+        drop(building);
+        if built.is_err() {
+            self.sweep_blobs(group, false, &self.names());
+        }
+        let mut state = self.state();
+        match &built {
+            Ok(_) => state.stats.built += 1,
+            Err(error) => state.note_failure(error),
+        }
+        drop(state);
+        built
+    }
+
+    /// Writes the data. If there are blobs, they are durable on return, and their list ends it.
+    fn write_parts(
+        &self,
+        group: GroupId,
+        source: &mut dyn SnapshotSource,
+        data: &mut Writer,
+    ) -> Result<Option<(ListMeta, BlobList)>, SnapshotError> {
+        let (mut list, mut blobs) = (ListEncoder::default(), BlobWriter::new(&self.blobs, group));
+        while let Some(part) = source.next_part()? {
+            let blob = match part {
+                SnapshotPart::Blob(blob) => blob,
+                SnapshotPart::Bytes(bytes) => {
+                    data.write(&bytes)?;
+                    continue;
+                }
+            };
+            if list.is_empty()
+                && let Err(damage) = self.blobs.scrub(group)
+            {
+                self.state().note_blob_error(&damage);
+            }
+            list.push(data.offset(), &blob);
+            if !blobs.has(blob.id()) {
+                blobs.push(blob.id(), &read_blob(blob)?)?;
+            }
+            if blobs.is_full() {
+                blobs.close()?;
+            }
+        }
+        if list.is_empty() {
+            return Ok(None);
+        }
+        blobs.close()?;
+        let file_bytes = self.blobs.file_bytes.load(Ordering::Relaxed);
+        let run_bytes = file_bytes.div_ceil(2).min(CHUNK_BYTES as u64);
+        let meta = ListMeta { offset: data.offset(), run_bytes };
+        Ok(Some((meta, list.finish(meta, |bytes| data.write(bytes))?)))
+    }
+
+    fn publish_built(
+        &self,
+        manifest: Manifest,
+        list: Option<BlobList>,
+        data: &Path,
+    ) -> Result<SnapshotMeta, SnapshotError> {
+        let (bytes, id) = manifest.encode();
+        let (group, meta) = (manifest.group, manifest.meta(id));
+        let names = self.names();
+        self.state().built.insert(group, id);
+        if self.is_published(group, id) {
+            let _ = self.remove(data);
+        } else {
+            let list = list.map(|list| self.blobs.pin(group, list));
+            self.publish(Published::new(id, manifest, bytes, list), data)?;
+            self.prune(group, &names);
+        }
+        Ok(meta)
+    }
+}

@@ -1,0 +1,170 @@
+//! Reads a published snapshot: for a state machine with its blobs in their places, and for a peer
+//! chunk by chunk.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use raft_core::{
+    Blob, BlobId, Chunk, ChunkStore, GroupId, SnapshotError, SnapshotId, SnapshotPart,
+    SnapshotSource,
+};
+
+use super::blobs::BlobReader;
+use super::compression::decompress;
+use super::files::{failed, read_verified};
+use super::manifest::CHUNK_BYTES;
+use super::{Published, SnapshotManager};
+use crate::disk::OpenMode;
+
+impl SnapshotManager {
+    /// Reads the chunk at this position of the manifest's list, which is its number minus one.
+    fn read_chunk(&self, published: &Published, position: usize) -> Result<Bytes, SnapshotError> {
+        let path = self.path(&published.name(), "data");
+        let file = self.disk.open(&path, OpenMode::Read);
+        let file = file.map_err(|error| failed("open", &path, &error))?;
+        let read = read_verified(file.as_ref(), &path, published.manifest.chunks[position]);
+        read.map_err(|error| self.unpublish_if_damaged(published, error))
+    }
+
+    fn read_blobs(
+        &self,
+        published: &Published,
+        reader: &mut BlobReader,
+        ids: &[BlobId],
+        out: &mut Vec<u8>,
+    ) -> Result<(), SnapshotError> {
+        let read = ids.iter().try_for_each(|id| reader.read(&self.blobs, *id, out));
+        read.map_err(|error| self.unpublish_if_damaged(published, error))
+    }
+
+    /// No longer lists a snapshot that is damaged, so that a fetch or a build may replace it.
+    pub(super) fn unpublish_if_damaged(
+        &self,
+        published: &Published,
+        error: SnapshotError,
+    ) -> SnapshotError {
+        let SnapshotError::Malformed(why) = &error else { return error };
+        let (name, mut state) = (published.name(), self.state());
+        if state.published.remove(&(published.manifest.group, published.id)).is_some() {
+            state.note_damage(name, why.clone());
+        } else if !state.damaged.contains_key(&name) {
+            // The file is short because it was removed during the read.
+            return SnapshotError::Gone;
+        }
+        error
+    }
+}
+
+impl ChunkStore for SnapshotManager {
+    fn chunk(&self, group: GroupId, id: SnapshotId, number: u32) -> Result<Chunk, SnapshotError> {
+        let published = self.find(group, id, true)?;
+        let count = published.manifest.chunks.len();
+        let bytes = match (number as usize).checked_sub(1) {
+            None => published.bytes,
+            Some(position) if position < count => self.read_chunk(&published, position)?,
+            Some(position) => {
+                let run = published.list.as_ref().and_then(|list| list.run(position - count));
+                let run = run.ok_or(SnapshotError::Gone)?;
+                let mut bytes = Vec::with_capacity(run.iter().map(|id| id.size()).sum());
+                self.read_blobs(&published, &mut BlobReader::new(group), run, &mut bytes)?;
+                bytes.into()
+            }
+        };
+        self.state().stats.chunks_served += 1;
+        Ok(Chunk::new(number, bytes))
+    }
+
+    fn log_bytes_written(&self) -> u64 {
+        self.log_bytes_written.load(Ordering::Relaxed)
+    }
+}
+
+/// The bytes of a snapshot for a state machine.
+pub(super) struct Source {
+    manager: Arc<SnapshotManager>,
+    published: Published,
+    reader: BlobReader,
+    next_chunk: usize,
+    next_blob: usize,
+    /// What is left of the last chunk.
+    chunk: Bytes,
+    /// The bytes of the data that were given.
+    offset: u64,
+}
+
+/// What comes next in a snapshot.
+enum Next {
+    Bytes(Bytes),
+    Blob(BlobId, u64),
+}
+
+impl Source {
+    pub(super) fn new(manager: Arc<SnapshotManager>, published: Published) -> Self {
+        let (reader, chunk) = (BlobReader::new(published.manifest.group), Bytes::new());
+        Self { manager, published, reader, next_chunk: 0, next_blob: 0, chunk, offset: 0 }
+    }
+
+    fn next(&mut self) -> Result<Option<Next>, SnapshotError> {
+        let Published { manifest, list, .. } = &self.published;
+        let blob = list.as_ref().and_then(|list| list.blobs.get(self.next_blob));
+        if let Some(blob) = blob.filter(|blob| blob.offset == self.offset) {
+            self.next_blob += 1;
+            return Ok(Some(Next::Blob(blob.id, blob.since)));
+        }
+        let end = blob.map(|blob| blob.offset).or_else(|| manifest.list.map(|list| list.offset));
+        if Some(self.offset) == end {
+            return Ok(None);
+        }
+        if self.chunk.is_empty() {
+            let Some(chunk_meta) = manifest.chunks.get(self.next_chunk) else { return Ok(None) };
+            let stored = self.manager.read_chunk(&self.published, self.next_chunk)?;
+            self.note_loaded(stored.len());
+            self.chunk = decompress(stored, *chunk_meta).map_err(SnapshotError::Malformed)?;
+            self.next_chunk += 1;
+        }
+        let left = end.and_then(|end| usize::try_from(end - self.offset).ok());
+        let bytes = self.chunk.split_to(self.chunk.len().min(left.unwrap_or(usize::MAX)));
+        self.offset += bytes.len() as u64;
+        Ok(Some(Next::Bytes(bytes)))
+    }
+
+    fn read_blob(&mut self, id: BlobId, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
+        self.note_loaded(id.size());
+        self.manager.read_blobs(&self.published, &mut self.reader, &[id], out)
+    }
+
+    fn note_loaded(&self, len: usize) {
+        let (group, id) = (self.published.manifest.group, self.published.id);
+        self.manager.note_incoming(group, id, |it| it.loaded += len as u64);
+    }
+}
+
+impl SnapshotSource for Source {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        let mut out = Vec::new();
+        while out.len() < CHUNK_BYTES {
+            match self.next()? {
+                None => break,
+                Some(Next::Bytes(bytes)) if self.published.list.is_none() => {
+                    return Ok(Some(bytes));
+                }
+                Some(Next::Bytes(bytes)) => out.extend_from_slice(&bytes),
+                Some(Next::Blob(id, _)) => self.read_blob(id, &mut out)?,
+            }
+        }
+        Ok((!out.is_empty()).then(|| out.into()))
+    }
+
+    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
+        Ok(match self.next()? {
+            None => None,
+            Some(Next::Bytes(bytes)) => Some(SnapshotPart::Bytes(bytes)),
+            Some(Next::Blob(id, since)) => {
+                let mut bytes = Vec::new();
+                self.read_blob(id, &mut bytes)?;
+                Some(SnapshotPart::Blob(Blob::new(id, since, || Ok(bytes.into()))))
+            }
+        })
+    }
+}
