@@ -9,6 +9,10 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 #![expect(clippy::print_stdout, reason = "the figures are for people")]
 
+#[path = "../../raft-storage/tests/support/blobs.rs"]
+mod blob_states;
+#[path = "crash_points/blobs.rs"]
+mod blobs;
 #[path = "crash_points/checker.rs"]
 mod checker;
 #[path = "crash_points/enumerate.rs"]

@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "these are tests")]
 
+pub(crate) mod blobs;
 pub(crate) mod model;
 pub(crate) mod snapshots;
 

@@ -1,0 +1,125 @@
+//! Blobs on a disk that fails, fills up and loses power: every published snapshot can be read.
+
+use std::sync::Arc;
+
+use raft_core::{SnapshotError, SnapshotMeta};
+use raft_sim::choice::Choices;
+use raft_sim::disk::{CallFault, Crash, DiskProfile, SimDisk};
+use raft_storage::SnapshotManager;
+
+use super::blob_states::{FILE_BYTES, GROUP, assert_holds, fetch, record};
+use super::checker::{lose_all_pending, moments};
+use super::enumerate::{Effort, each_outcome};
+
+/// The states at the entries 2 and 3. The second leaves one value in each file of the first.
+const STATES: [&[u64]; 2] = [&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11], &[0, 20, 4, 8, 21]];
+
+fn start(disk: &SimDisk) -> Arc<SnapshotManager> {
+    let manager = SnapshotManager::open_with(Arc::new(disk.handle()), "/snapshots").unwrap();
+    Arc::new(manager.with_blob_file_bytes(FILE_BYTES))
+}
+
+/// A node whose log names the first state.
+fn node() -> (SimDisk, Arc<SnapshotManager>) {
+    let disk = SimDisk::new(DiskProfile::default(), Choices::random(1));
+    let manager = start(&disk);
+    record(&manager, 2, STATES[0]).unwrap();
+    disk.begin_job(disk.job_end());
+    (disk, manager)
+}
+
+type Work<'a> = &'a dyn Fn(&Arc<SnapshotManager>) -> Result<SnapshotMeta, SnapshotError>;
+
+/// Calls `test` with both ways to the second state, each of which ends with a sweep that copies.
+fn for_build_and_fetch(test: impl Fn(Work<'_>)) {
+    let peer = SnapshotManager::in_memory().with_blob_file_bytes(FILE_BYTES);
+    let meta = record(&peer, 3, STATES[1]).unwrap();
+    test(&|manager| record(manager, 3, STATES[1]));
+    test(&|manager| {
+        fetch((&peer, manager), &meta, usize::MAX)?;
+        manager.retain(GROUP, meta.id);
+        Ok(meta.clone())
+    });
+}
+
+/// Checks that there is a snapshot, and that each one is whole. Returns their entries.
+fn check(manager: &Arc<SnapshotManager>) -> Vec<u64> {
+    let metas = manager.list_of(GROUP);
+    assert_eq!(manager.stats().damaged, 0, "{:?}", manager.stats().last_error);
+    assert!(!metas.is_empty());
+    let index = |meta: &SnapshotMeta| meta.last_included.index.get();
+    for meta in &metas {
+        assert_holds(manager, meta, STATES[usize::from(index(meta) == 3)]);
+    }
+    metas.iter().map(index).collect()
+}
+
+#[test]
+fn no_crash_in_a_build_a_fetch_or_a_sweep_loses_a_blob() {
+    for_build_and_fetch(|work| {
+        let (disk, manager) = node();
+        work(&manager).unwrap();
+        assert!(manager.stats().blob_file_bytes < 2 * FILE_BYTES, "the sweep has copied");
+        for at in moments(&disk, &[disk.job_end()]) {
+            for crash in [Crash::Process, Crash::Power] {
+                each_outcome(&disk, at, crash, Effort { ways: 16, sample: 6 }, |after| {
+                    let manager = start(after);
+                    assert!(check(&manager).contains(&3) || at < disk.job_end());
+                    work(&manager).unwrap();
+                    assert_eq!(check(&start(&lose_all_pending(after))).last(), Some(&3));
+                    let is_left =
+                        |path: &std::path::Path| path.to_string_lossy().ends_with("draft");
+                    assert!(!after.files().iter().any(|(path, _)| is_left(path)));
+                });
+            }
+        }
+    });
+}
+
+#[test]
+fn no_failed_call_loses_a_blob() {
+    for_build_and_fetch(|work| {
+        for fault in [CallFault::Sync, CallFault::Write, CallFault::Read, CallFault::Open] {
+            for after in 0..24 {
+                let (disk, manager) = node();
+                disk.fail(fault, after);
+                let first = work(&manager);
+                disk.heal();
+                check(&start(&lose_all_pending(&disk)));
+                first.or_else(|_| work(&manager)).unwrap();
+                assert_eq!(check(&start(&lose_all_pending(&disk))).last(), Some(&3));
+            }
+        }
+    });
+}
+
+#[test]
+fn no_full_disk_loses_a_blob() {
+    for_build_and_fetch(|work| {
+        let mut failures = 0;
+        for room in (0..1500).step_by(50) {
+            let (disk, manager) = node();
+            disk.set_room(Some(room));
+            failures += u32::from(work(&manager).is_err());
+            check(&manager);
+            disk.heal();
+            work(&manager).unwrap();
+            assert_eq!(check(&start(&lose_all_pending(&disk))).last(), Some(&3));
+        }
+        assert!((1..30).contains(&failures), "{failures}");
+    });
+}
+
+#[test]
+fn a_disk_that_the_fetch_of_an_earlier_process_has_filled_is_freed_for_the_next() {
+    let (disk, manager) = node();
+    let peer = SnapshotManager::in_memory().with_blob_file_bytes(FILE_BYTES);
+    let obsolete = record(&peer, 3, &(100..140).collect::<Vec<_>>()).unwrap();
+    fetch((&peer, &manager), &obsolete, 18).unwrap();
+    let values = [7; 100];
+    let (manager, meta) = (start(&disk), record(&peer, 4, &values).unwrap());
+    disk.set_room(Some(0));
+    assert!(fetch((&peer, &manager), &meta, usize::MAX).is_err());
+    fetch((&peer, &manager), &meta, usize::MAX).unwrap();
+    assert_holds(&manager, &meta, &values);
+}
