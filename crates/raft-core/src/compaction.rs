@@ -103,6 +103,8 @@ pub(crate) struct Compaction {
     restore: Option<Box<SnapshotMeta>>,
     /// The free space of the disk; zero if the limits are fixed.
     pub(crate) free_bytes: u64,
+    /// The size of the state with its blobs, as far as the host has told it.
+    pub(crate) state_bytes: u64,
 }
 
 /// Approximate number of `marks` for the kept part of the log.

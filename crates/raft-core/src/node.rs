@@ -112,11 +112,13 @@ impl RaftNode {
     }
 
     /// Tells the free space of the disk, which lets [`SnapshotPolicy::pinned_bytes_max`] grow with
-    /// the state. With zero, as at the start, that limit is fixed.
+    /// the state. With zero, as at the start, that limit is fixed. `state_bytes` counts if it is
+    /// larger than the snapshot, whose size leaves out its blobs.
     ///
     /// [`SnapshotPolicy::pinned_bytes_max`]: crate::SnapshotPolicy::pinned_bytes_max
-    pub const fn allow_log_growth(&mut self, free_bytes: u64) {
-        self.state.server.compaction.free_bytes = free_bytes;
+    pub const fn allow_log_growth(&mut self, free_bytes: u64, state_bytes: u64) {
+        let compaction = &mut self.state.server.compaction;
+        (compaction.free_bytes, compaction.state_bytes) = (free_bytes, state_bytes);
     }
 
     /// Selects the commands that a leader accepts although its disk has no room

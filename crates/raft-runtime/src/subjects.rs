@@ -7,9 +7,11 @@
 /// sessions, and the check of types before a release.
 pub mod application {
     pub use raft_core::{
-        Awaited, Durable, EntryId, Fingerprint, InMemoryStateMachine, Index, SessionTag,
-        SnapshotCursor, SnapshotItems, SnapshotMeta, SnapshotSource, Splittable, Term,
+        Awaited, Blob, BlobId, Durable, EntryId, Fingerprint, InMemoryStateMachine, Index,
+        SessionTag, SnapshotCursor, SnapshotItems, SnapshotMeta, SnapshotPart, SnapshotParts,
+        SnapshotSource, Splittable, Term,
     };
+    pub use raft_storage::blob_id;
 
     pub use crate::handle::session::Request;
     #[cfg(feature = "serde")]

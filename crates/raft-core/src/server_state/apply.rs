@@ -140,7 +140,8 @@ impl ServerState {
         let mut upto = self.compaction.keep_after(snapshot.last_included.index, policy);
         if let Some(pinned) = pinned.filter(|pinned| pinned.after < upto) {
             mark!("log-pinned");
-            let state_bytes = snapshot.data_bytes.max(pinned.offered_bytes);
+            let state_bytes =
+                snapshot.data_bytes.max(pinned.offered_bytes).max(self.compaction.state_bytes);
             let bytes_max = policy.log_bytes_max(state_bytes, self.compaction.free_bytes);
             upto = pinned.after.max(self.compaction.within(bytes_max)).min(upto);
         }

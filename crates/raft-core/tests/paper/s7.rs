@@ -138,7 +138,7 @@ fn base_during_a_long_fetch(free_bytes: u64, silent_rounds: u32) -> u64 {
     let mut config = Bench::config(1, 3);
     config.snapshots.pinned_bytes_max = 1;
     let mut leader = Bench::on_disk(config, Bench::new(3).disk);
-    leader.raft.allow_log_growth(free_bytes);
+    leader.raft.allow_log_growth(free_bytes, 0);
     let sent = leader.wins();
     leader.hears_matched(&no_op_for(&sent, 2));
     let write = |leader: &mut Bench, tickets: [u64; 2]| {

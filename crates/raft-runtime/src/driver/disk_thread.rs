@@ -124,6 +124,7 @@ impl Disk {
             state: Arc::new(DiskState {
                 has_room: AtomicBool::new(true),
                 growth_bytes: AtomicU64::new(0),
+                state_bytes: AtomicU64::new(0),
                 stats: Mutex::new(storage.stats()),
                 moved: Mutex::default(),
             }),
@@ -399,7 +400,9 @@ impl Worker {
         let (manager, state) = (&self.snapshots.manager, &self.shared.state);
         let known = manager.free_bytes().into_iter().chain(self.storage.free_bytes());
         let free_bytes = known.min().filter(|_| state.has_room()).unwrap_or(0);
-        let growth_bytes = self.log_limit.grow(manager.largest_bytes(), free_bytes);
+        let state_bytes = manager.largest_bytes();
+        let growth_bytes = self.log_limit.grow(state_bytes, free_bytes);
+        state.state_bytes.store(state_bytes, Ordering::Relaxed);
         state.growth_bytes.store(growth_bytes, Ordering::Relaxed);
     }
 

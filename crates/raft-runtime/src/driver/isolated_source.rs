@@ -6,14 +6,15 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::{SnapshotError, SnapshotSource};
+use raft_core::{Blob, SnapshotError, SnapshotPart, SnapshotSource};
 
 use crate::driver::pool::Pool;
 use crate::driver::snapshot_thread::GroupQueue;
 use crate::shared::input::{Input, panic_message};
 
 pub(crate) struct IsolatedSource {
-    chunks: Receiver<Result<Option<Bytes>, SnapshotError>>,
+    chunks: Receiver<Result<Option<SnapshotPart>, SnapshotError>>,
+    pool: Pool,
     /// The longest wait for a chunk.
     patience: Duration,
     /// Whether a chunk took longer, so that the source is still at work.
@@ -32,7 +33,7 @@ impl IsolatedSource {
         pool.run(move || {
             let read = AssertUnwindSafe(move || {
                 loop {
-                    let chunk = source.next_chunk();
+                    let chunk = source.next_part();
                     let is_last = !matches!(chunk, Ok(Some(_)));
                     if sender.send(chunk).is_err() || is_last {
                         return;
@@ -44,7 +45,17 @@ impl IsolatedSource {
                 group.inputs.push(Input::Panicked("apply", message));
             }
         });
-        Self { chunks, patience, is_late: false }
+        Self { chunks, pool: pool.clone(), patience, is_late: false }
+    }
+
+    /// A blob that is read on the pool too.
+    fn isolate(&self, blob: Blob) -> Blob {
+        let (pool, patience) = (self.pool.clone(), self.patience);
+        Blob::new(blob.id(), blob.since(), move || {
+            let (sender, read) = mpsc::sync_channel(1);
+            pool.run(move || drop(catch_unwind(AssertUnwindSafe(|| sender.send(blob.read())))));
+            read.recv_timeout(patience).unwrap_or_else(|error| Err(no_data(error, patience)))
+        })
     }
 
     /// Waits for the chunk that was late, which may take for ever.
@@ -55,13 +66,24 @@ impl IsolatedSource {
 
 impl SnapshotSource for IsolatedSource {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        self.chunks.recv_timeout(self.patience).unwrap_or_else(|error| {
+        self.next_part()?.map(SnapshotPart::read).transpose()
+    }
+
+    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
+        let part = self.chunks.recv_timeout(self.patience).unwrap_or_else(|error| {
             self.is_late = error == RecvTimeoutError::Timeout;
-            Err(SnapshotError::Io(if self.is_late {
-                format!("the state machine gave no data for {:?}", self.patience)
-            } else {
-                "the state machine panicked".to_owned()
-            }))
+            Err(no_data(error, self.patience))
+        })?;
+        Ok(match part {
+            Some(SnapshotPart::Blob(blob)) => Some(SnapshotPart::Blob(self.isolate(blob))),
+            Some(SnapshotPart::Bytes(_)) | None => part,
         })
     }
+}
+
+fn no_data(error: RecvTimeoutError, patience: Duration) -> SnapshotError {
+    SnapshotError::Io(match error {
+        RecvTimeoutError::Timeout => format!("the state machine gave no data for {patience:?}"),
+        RecvTimeoutError::Disconnected => "the state machine panicked".to_owned(),
+    })
 }

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_core::{
-    Capture, Chunk, ChunkSink, Fetch, FetchOutcome, GroupId, SnapshotError, SnapshotSource, Time,
+    Capture, Chunk, ChunkSink, Fetch, FetchOutcome, GroupId, SnapshotError, SnapshotPart,
+    SnapshotSource, Time,
 };
 use raft_net::Transport;
 use raft_storage::{Receiver, SnapshotManager, SnapshotWork};
@@ -166,7 +167,7 @@ impl Worker {
         // The frozen states, with the time at which each is written.
         let mut waiting: Vec<(Time, Build)> = Vec::new();
         let (mut wanted, mut fetching) = (VecDeque::new(), 0);
-        let mut patience = BTreeMap::new();
+        let (mut patience, mut damaged) = (BTreeMap::new(), 0);
         loop {
             while fetching < FETCHES_MAX
                 && let Some((fetch, to)) = wanted.pop_front()
@@ -178,6 +179,7 @@ impl Worker {
                 let build = waiting.swap_remove(due).1;
                 let patience = patience.get(&build.to.id).copied();
                 self.build(build, patience);
+                self.log_damage(&mut damaged);
             }
             let next = waiting.iter().map(|(at, _)| *at).min();
             let wait = next.map_or(IDLE, |at| at.since(self.clock.now()));
@@ -201,7 +203,7 @@ impl Worker {
                         waiting.iter_mut().filter(own).for_each(|(at, _)| *at = now);
                     }
                     Job::Slow(group, took) => drop(patience.insert(group, 2 * took)),
-                    Job::RemoveOld(group) => self.manager.remove_old(group),
+                    Job::RemoveOld(group) => self.remove_old(group),
                     Job::RemoveGroup(group, answer) => {
                         waiting.retain(|(_, build)| build.to.id != group);
                         patience.remove(&group);
@@ -212,6 +214,22 @@ impl Worker {
                     Job::Stop => return,
                 }
             }
+        }
+    }
+
+    /// Frees space in steps, between which the other jobs get their turn.
+    fn remove_old(&self, group: GroupId) {
+        if self.manager.remove_some_old(group) {
+            self.jobs.submit(Job::RemoveOld(group));
+        }
+    }
+
+    /// Logs what the manager has found damaged since it had counted `logged`.
+    fn log_damage(&self, logged: &mut u64) {
+        let stats = self.manager.stats();
+        if std::mem::replace(logged, stats.damaged) < stats.damaged {
+            let error = stats.last_error.unwrap_or_default();
+            tracing::warn!(error, "a file of snapshots is damaged; check the disk");
         }
     }
 
@@ -306,10 +324,14 @@ struct UntilStop<'a> {
 
 impl SnapshotSource for UntilStop<'_> {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        self.next_part()?.map(SnapshotPart::read).transpose()
+    }
+
+    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
         if self.is_stopping.load(Ordering::Relaxed) {
             return Err(SnapshotError::Io("the node stopped".into()));
         }
-        self.source.next_chunk()
+        self.source.next_part()
     }
 }
 
@@ -352,12 +374,14 @@ impl ChunkSink for Sink {
         let Self { receiver, fetch, manager, to, clock, began, broken, _slot } = *self;
         let (upto, _entered) = (fetch.snapshot().last_included, to.span.enter());
         let failed = |error: SnapshotError| FetchFailure::Other(error.to_string());
-        let published = match outcome {
-            FetchOutcome::Complete => receiver.finish().map_err(failed),
+        let ended = match outcome {
+            FetchOutcome::Complete => Ok(()),
             FetchOutcome::Broken => Err(broken),
             FetchOutcome::Gone => Err(FetchFailure::Gone),
             FetchOutcome::Failed(error) => Err(failed(error)),
         };
+        // The receiver is dropped here, so that it has stored its blobs before the next one begins.
+        let published = ended.and_then(move |()| receiver.finish().map_err(failed));
         let fetched = match published {
             Ok(()) => {
                 let id = fetch.snapshot().id;
@@ -366,7 +390,13 @@ impl ChunkSink for Sink {
                 fetch.into_fetched()
             }
             Err(reason) => {
-                tracing::warn!(%upto, %reason, "snapshot fetch interrupted; it will be continued");
+                let incoming = manager.incoming(to.id, fetch.snapshot().id);
+                if reason == FetchFailure::Gone && incoming.is_some_and(|it| it.has_blobs) {
+                    tracing::info!(%upto, "the fetch goes on with a newer snapshot");
+                } else {
+                    tracing::warn!(%upto, %reason, "snapshot fetch interrupted; it will be \
+                                                    continued");
+                }
                 to.inputs.push(Input::FetchFailed(reason));
                 fetch.into_failed()
             }

@@ -120,8 +120,19 @@ impl Raft {
 
     /// Whether all members can apply the entry that opens a session with a random id.
     pub(crate) async fn may_name_sessions(&self, deadline: Instant) -> bool {
+        self.are_all_current(deadline).await == Some(true)
+    }
+
+    /// Whether all members can read snapshots with blobs; `None` if that is not known of some.
+    #[doc(hidden)]
+    pub async fn can_all_read_blobs(&self) -> Option<bool> {
+        self.are_all_current(self.deadline()).await
+    }
+
+    /// Whether the libraries of all members are later than version 0.2.
+    async fn are_all_current(&self, deadline: Instant) -> Option<bool> {
         if self.node.allows_downgrade {
-            return false;
+            return Some(false);
         }
         // The first entry gives a group its history, which proves that no member is of version 0.1.
         drop(timeout_at(deadline, self.wait_applied(Index::new(1))).await);
@@ -137,7 +148,7 @@ impl Raft {
         for (node, member) in membership.members().iter().filter(|it| *it.0 != self.id()) {
             match self.is_current(*node).await {
                 Some(true) => {}
-                Some(false) => return false,
+                Some(false) => return Some(false),
                 // A member without a recorded disk has never taken part, in any version.
                 None => silent.extend(member.incarnation.map(|_| *node)),
             }
@@ -145,10 +156,11 @@ impl Raft {
         let catalog = self.node.knowledge.catalog.lock();
         // An operation may move a group of a host to any node.
         let may_move_to_old = self.node.metrics.group.is_some() && catalog.has_old_node();
-        silent.iter().all(|node| catalog.is_current(*node))
+        let is_known = silent.iter().all(|node| catalog.is_current(*node))
             && !may_move_to_old
             && membership.history().is_some()
-            && membership.members().contains_key(&self.id())
+            && membership.members().contains_key(&self.id());
+        is_known.then_some(true)
     }
 
     /// Whether the library of a node is later than version 0.2; `None` if it does not answer.

@@ -335,7 +335,7 @@ fn storage(storage: &StorageStats, has_room: bool) -> [Family; 8] {
     ]
 }
 
-fn taken_snapshots(snapshots: &SnapshotStats, age: Duration) -> [Family; 8] {
+fn taken_snapshots(snapshots: &SnapshotStats, age: Duration) -> [Family; 10] {
     let newest = snapshots.newest;
     let durations = [
         ("build", snapshots.last_build),
@@ -358,6 +358,13 @@ fn taken_snapshots(snapshots: &SnapshotStats, age: Duration) -> [Family; 8] {
         .is(newest.map_or(0, |newest| newest.last_included.index.get())),
         Family::gauge("raft_snapshot_bytes", "Size of the newest snapshot before compression.")
             .is(newest.map_or(0, |newest| newest.bytes)),
+        Family::gauge(
+            "raft_snapshot_blob_bytes",
+            "Size of the blobs that the newest snapshot names.",
+        )
+        .is(snapshots.newest_blob_bytes),
+        Family::gauge("raft_snapshot_blob_file_bytes", "Size of all files of blobs on the disk.")
+            .is(snapshots.blob_file_bytes),
         Family::gauge("raft_snapshot_stored_bytes", "Size of the newest snapshot on the disk.")
             .is(newest.map_or(0, |newest| newest.stored_bytes)),
         Family::gauge(

@@ -13,6 +13,8 @@ pub(crate) struct DiskState {
     pub(crate) has_room: AtomicBool,
     /// The free space that the limit of the log may count on; zero if that limit is fixed.
     pub(crate) growth_bytes: AtomicU64,
+    /// The size of the largest snapshot, with its blobs.
+    pub(crate) state_bytes: AtomicU64,
     pub(crate) stats: Mutex<StorageStats>,
     /// The groups whose entries were moved to the end of the log, with their bytes.
     pub(crate) moved: Mutex<BTreeMap<GroupId, u64>>,

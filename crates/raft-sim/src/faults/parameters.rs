@@ -291,6 +291,17 @@ impl Parameters {
         self.think_ns.is_multiple_of(3)
     }
 
+    /// The size of the blobs that a third of the runs cut out of snapshots. It is derived too.
+    pub(crate) fn blob_bytes(&self) -> Option<usize> {
+        let drawn = self.patience_ns;
+        (drawn % 3 == 2).then(|| 2 + usize::try_from(drawn % 7).unwrap_or(0))
+    }
+
+    /// Files hold a few of these blobs, or of the state machine's own.
+    pub(crate) fn blob_file_bytes(&self) -> u64 {
+        self.blob_bytes().map_or(8 << 10, |bytes| 3 * bytes as u64)
+    }
+
     /// The longest election timeout, in nanoseconds.
     pub(crate) fn election_max_ns(&self) -> u64 {
         // The core wants a maximum above the minimum, and never draws the maximum itself.
@@ -306,6 +317,7 @@ impl Parameters {
         rows.push(("heartbeat interval of idle groups".to_owned(), idle));
         rows.push(("disks of voters are recorded".to_owned(), self.records_disks.to_string()));
         rows.push(("inputs wait for each other".to_owned(), self.queues_inputs().to_string()));
+        rows.push(("bytes of blobs in snapshots".to_owned(), format!("{:?}", self.blob_bytes())));
         rows.push(("groups".to_owned(), self.groups.to_string()));
         rows.push(("rule of founding".to_owned(), format!("{:?}", self.founding)));
         rows.push(("upgraded from version 0.1".to_owned(), self.upgrades.to_string()));

@@ -100,7 +100,8 @@ impl Simulation {
         let restored: Vec<Restored> =
             restored.collect::<Result<_, _>>().map_err(IdentifyError::Storage)?;
         let snapshots = storage.snapshots().map_err(StartError::snapshot)?;
-        let snapshots = Arc::new(snapshots.with_compression(self.parameters.compression(machine)));
+        let snapshots = snapshots.with_compression(self.parameters.compression(machine));
+        let snapshots = Arc::new(snapshots.with_blob_file_bytes(self.parameters.blob_file_bytes()));
         let mut groups = Vec::new();
         for (position, restored) in restored.into_iter().enumerate() {
             self.focus(position);
@@ -268,7 +269,7 @@ impl Simulation {
         let mut raft = RaftNode::new(config, incarnation, restored, now).map_err(|error| {
             Failure::on_node("recovery", node, format!("{node} does not start: {error}"))
         })?;
-        raft.allow_log_growth(free_bytes);
+        raft.allow_log_growth(free_bytes, 0);
         let process = Process {
             raft,
             conduct,

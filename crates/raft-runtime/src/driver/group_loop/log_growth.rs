@@ -38,7 +38,10 @@ impl GroupLoop {
     /// Tells the core how far the log may grow, and takes a snapshot if it is too large on the
     /// disk.
     pub(super) fn limit_log(&mut self, now: Time) {
-        self.node.allow_log_growth(self.disk.state().growth_bytes.load(Ordering::Relaxed));
+        let disk = self.disk.state();
+        let [free_bytes, state_bytes] =
+            [&disk.growth_bytes, &disk.state_bytes].map(|it| it.load(Ordering::Relaxed));
+        self.node.allow_log_growth(free_bytes, state_bytes);
         let Some(growth) = &mut self.log_growth else { return };
         let state = self.node.state();
         let log = LogExtent {
