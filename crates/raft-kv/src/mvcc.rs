@@ -28,6 +28,8 @@ mod txn;
 mod usage;
 mod version;
 
+use std::borrow::Cow;
+
 pub(crate) use self::answer::Detail;
 pub use self::answer::{AnswerReader, Unread};
 pub use self::changes::{Changes, View};
@@ -41,7 +43,7 @@ pub use self::reader::RangeReader;
 pub(crate) use self::revision::{ChangeNumber, Revision};
 pub use self::usage::KeyUsage;
 use self::version::Links;
-pub(crate) use self::version::{Version, Written};
+pub(crate) use self::version::{SMALL_VALUE_BYTES_MAX, Version, Written, blob_ids_of};
 use crate::{Event, SharedBytes};
 
 /// The multi-version map.
@@ -63,6 +65,8 @@ pub(crate) struct Mvcc {
     released_bytes: u64,
     /// All that was ever added to `bytes`.
     written: u64,
+    /// Whether new versions get the ids of their blobs, so that snapshots need not hash them.
+    pub(crate) keeps_blob_ids: bool,
 }
 
 impl Default for Mvcc {
@@ -77,6 +81,7 @@ impl Default for Mvcc {
             unreleased: 0,
             released_bytes: 0,
             written: 0,
+            keeps_blob_ids: false,
         }
     }
 }
@@ -200,15 +205,38 @@ impl Mvcc {
         key: &[u8],
         written: Written<'_>,
     ) {
+        self.record_with(revision, place, key, written, &[]);
+    }
+
+    /// As [`record`](Self::record), with the ids of the blobs of the value if they are known.
+    pub(crate) fn record_with(
+        &mut self,
+        revision: Revision,
+        place: Place,
+        key: &[u8],
+        written: Written<'_>,
+        blob_ids: &[u8],
+    ) {
         assert!(revision >= self.compacted, "the past does not change");
         assert!(revision <= self.revision.next(), "revisions have no gaps");
         self.revision = self.revision.max(revision);
         let links = self.history.next_links(self.index.at(place));
-        let version = Version::new(key, revision, written, links);
+        let version = Version::with_blob_ids(
+            key,
+            revision,
+            written,
+            links,
+            &self.blob_ids(written, blob_ids),
+        );
         let replaced = self.index.write(place, &version);
         let slot_bytes = if replaced.is_none() { SLOT_BYTES } else { 0 };
         self.grow(CHANGE_BYTES + version_bytes(&version) + slot_bytes);
         self.history.push(version, replaced);
+    }
+
+    fn blob_ids<'a>(&self, written: Written<'_>, known: &'a [u8]) -> Cow<'a, [u8]> {
+        let is_missing = known.is_empty() && self.keeps_blob_ids;
+        if is_missing { blob_ids_of(written.value).into() } else { known.into() }
     }
 
     fn grow(&mut self, bytes: u64) {
@@ -217,8 +245,15 @@ impl Mvcc {
     }
 
     /// Restores a base version from a snapshot, before any change.
-    pub(crate) fn restore_base(&mut self, key: &[u8], written: Written<'_>, modified: Revision) {
-        let version = Version::new(key, modified, written, Links::FORGOTTEN);
+    pub(crate) fn restore_base(
+        &mut self,
+        key: &[u8],
+        written: Written<'_>,
+        modified: Revision,
+        blob_ids: &[u8],
+    ) {
+        let blob_ids = self.blob_ids(written, blob_ids);
+        let version = Version::with_blob_ids(key, modified, written, Links::FORGOTTEN, &blob_ids);
         self.grow(SLOT_BYTES + version_bytes(&version));
         self.index.write(self.index.locate(key), &version);
     }

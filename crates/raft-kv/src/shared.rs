@@ -485,6 +485,11 @@ impl SharedStore {
             )
     }
 
+    /// See [`KvStore::take_incremental_snapshots`].
+    pub fn take_incremental_snapshots(&self) {
+        self.write().take_incremental_snapshots();
+    }
+
     /// Ignores poisoning: only a panic in a command poisons the lock, and it stops the node anyway.
     fn read(&self) -> RwLockReadGuard<'_, KvStore> {
         self.0.store.read().unwrap_or_else(PoisonError::into_inner)
@@ -547,7 +552,8 @@ impl StateMachine for SharedStore {
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-        self.replace(KvStore::from_snapshot(snapshot)?);
+        let is_incremental = self.read().mvcc().keeps_blob_ids;
+        self.replace(KvStore::restored(snapshot, is_incremental)?);
         Ok(())
     }
 

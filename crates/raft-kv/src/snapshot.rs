@@ -8,6 +8,7 @@
 //! base       1  key  create_revision  mod_revision  version  lease  value
 //! put        2  key  create_revision  mod_revision  version  lease  value
 //! delete     3  key  mod_revision
+//! large      4 for a base, 5 for a put: as these, with  length  blob id*  value  as the value
 //! end        0  digest (8 bytes, lowest first)
 //! ```
 //!
@@ -22,23 +23,32 @@
 //! * The digest is that of the state, computed from what was read: it covers every field.
 //! * The keys of a lease are not stored with it: each key names its lease.
 //! * A store that never had a lease or a user is written as version 2 or 1: older builds read it.
+//! * Only an incremental snapshot has *large* records: for values above 1 KiB, each MiB of which is
+//!   a blob. The digest covers their ids instead, so such a snapshot does not read the values.
 //! * A rejected snapshot leaves the store unchanged.
 
+use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use raft_core::{SnapshotError, SnapshotSource};
+use raft_core::{Blob, BlobId, SnapshotError, SnapshotPart, SnapshotSource};
 
 use crate::SharedBytes;
 use crate::auth::AuthStore;
 use crate::codec::{Encode as _, Sink, Varint, unfold};
 use crate::digest::Digest;
 use crate::lease::Leases;
-use crate::mvcc::{Change, ChangeNumber, Mvcc, Revision, Version, Written};
+use crate::mvcc::{
+    Change, ChangeNumber, Mvcc, Revision, SMALL_VALUE_BYTES_MAX, Version, Written, blob_ids_of,
+};
 
 /// Bytes of a chunk: large enough that a chunk costs more than its bookkeeping, small enough that a
 /// few of them in memory do not matter.
 const CHUNK_BYTES: usize = 256 * 1024;
+
+/// A round of encoding ends with this many parts.
+const PARTS_MAX: usize = 4096;
 
 /// Hashes the readable state, without changes that wait to be reclaimed. Takes time in proportion
 /// to its size.
@@ -124,8 +134,69 @@ pub(crate) struct FrozenStore {
     auth: Arc<AuthStore>,
     leases: Vec<u8>,
     stage: Stage,
+    out: Output,
+}
+
+/// What is encoded and not pulled yet.
+#[derive(Default)]
+struct Output {
     digest: Digest,
+    /// These come before `buffer`.
+    parts: VecDeque<SnapshotPart>,
     buffer: BytesMut,
+    has_blobs: bool,
+}
+
+impl Output {
+    fn is_full(&self) -> bool {
+        self.buffer.len() >= CHUNK_BYTES || self.parts.len() >= PARTS_MAX
+    }
+
+    fn record(&mut self, tag: u8, version: &Version) {
+        let (key, modified, written) = (version.key(), version.modified(), version.written());
+        let is_large = self.has_blobs && written.value.len() > SMALL_VALUE_BYTES_MAX;
+        let tag = if is_large { tag + LARGE } else { tag };
+        Sink::byte(&mut self.buffer, tag);
+        self.buffer.slice(key);
+        if tag == TAG_DELETE {
+            self.buffer.signed(modified.get());
+        } else {
+            for number in [written.created.get(), modified.get(), written.puts, written.lease] {
+                self.buffer.signed(number);
+            }
+        }
+        if is_large {
+            return self.large_value(tag, version);
+        }
+        if tag != TAG_DELETE {
+            self.buffer.slice(written.value);
+        }
+        feed_record(&mut self.digest, tag, key, modified, written);
+    }
+
+    fn large_value(&mut self, tag: u8, version: &Version) {
+        let (modified, written) = (version.modified(), version.written());
+        let ids = match version.blob_ids() {
+            [] => Cow::Owned(blob_ids_of(written.value)),
+            kept => Cow::Borrowed(kept),
+        };
+        feed_record(
+            &mut self.digest,
+            tag,
+            version.key(),
+            modified,
+            Written { value: &ids, ..written },
+        );
+        self.buffer.length(written.value.len());
+        self.buffer.write(&ids);
+        self.parts.push_back(SnapshotPart::Bytes(self.buffer.split().freeze()));
+        for (start, id) in (0..).step_by(Blob::BYTES_MAX).zip(ids.as_chunks().0) {
+            let (id, value) = (BlobId::from_bytes(*id), version.shared_value());
+            let read = move || Ok(Bytes::from(value).slice(start..start + id.size()));
+            let blob = Blob::new(id, modified.get().cast_unsigned(), read);
+            self.parts.push_back(SnapshotPart::Blob(blob));
+        }
+    }
 }
 
 /// What comes next in the stream.
@@ -141,15 +212,15 @@ enum Stage {
 impl FrozenStore {
     /// `leases` are those of [`lease_bytes`].
     pub(crate) fn new(mvcc: Mvcc, auth: Arc<AuthStore>, leases: Vec<u8>) -> Self {
-        let digest = Digest::default();
-        Self { mvcc, auth, leases, stage: Stage::Header, digest, buffer: BytesMut::new() }
+        Self { mvcc, auth, leases, stage: Stage::Header, out: Output::default() }
     }
 
     /// Writes records until a chunk is full or the stage is over; returns the next stage.
     fn write_stage(&mut self, stage: Stage) -> Stage {
+        let out = &mut self.out;
         match stage {
             Stage::Header => {
-                self.buffer.write(MAGIC);
+                out.buffer.write(MAGIC);
                 let auth = auth_bytes(&self.auth);
                 let version = match (auth.is_empty(), self.leases.is_empty()) {
                     (_, false) => VERSION_WITH_LEASES,
@@ -157,23 +228,22 @@ impl FrozenStore {
                     (true, true) => VERSION,
                 };
                 let (revision, compacted) = (self.mvcc.revision(), self.mvcc.compacted());
-                Sink::byte(&mut self.buffer, version);
-                self.buffer.signed(revision.get());
-                self.buffer.signed(compacted.get());
+                Sink::byte(&mut out.buffer, version);
+                out.buffer.signed(revision.get());
+                out.buffer.signed(compacted.get());
                 if version >= VERSION_WITH_AUTH {
-                    self.buffer.slice(&auth);
+                    out.buffer.slice(&auth);
                 }
                 if version >= VERSION_WITH_LEASES {
-                    self.buffer.slice(&self.leases);
+                    out.buffer.slice(&self.leases);
                 }
-                self.digest = begin_digest(revision, compacted, &auth, &self.leases);
+                out.digest = begin_digest(revision, compacted, &auth, &self.leases);
                 Stage::Base(None)
             }
             Stage::Base(after) => {
                 for version in self.mvcc.base_versions(after.as_deref()) {
-                    write_record(&mut self.buffer, TAG_BASE, version);
-                    feed(&mut self.digest, TAG_BASE, version);
-                    if self.buffer.len() >= CHUNK_BYTES {
+                    out.record(TAG_BASE, version);
+                    if out.is_full() {
                         return Stage::Base(Some(version.shared_key()));
                     }
                 }
@@ -181,59 +251,55 @@ impl FrozenStore {
             }
             Stage::Changes(next) => {
                 for change in self.mvcc.changes_since(next) {
-                    let tag = tag_of(change);
-                    write_record(&mut self.buffer, tag, &change.version);
-                    feed(&mut self.digest, tag, &change.version);
-                    if self.buffer.len() >= CHUNK_BYTES {
+                    out.record(tag_of(change), &change.version);
+                    if out.is_full() {
                         return Stage::Changes(change.version.links().change + 1);
                     }
                 }
-                Sink::byte(&mut self.buffer, TAG_END);
-                self.buffer.write(&self.digest.finish().to_le_bytes());
+                Sink::byte(&mut out.buffer, TAG_END);
+                out.buffer.write(&out.digest.finish().to_le_bytes());
                 Stage::End
             }
             Stage::End => Stage::End,
         }
     }
-}
 
-impl SnapshotSource for FrozenStore {
-    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        while self.buffer.len() < CHUNK_BYTES && !matches!(self.stage, Stage::End) {
+    fn pull(&mut self) -> Option<SnapshotPart> {
+        while self.out.parts.is_empty() && !self.out.is_full() && !matches!(self.stage, Stage::End)
+        {
             if matches!(self.stage, Stage::Base(Some(_)) | Stage::Changes(1..)) {
                 // The store is large, so the buffer need not grow in steps.
-                self.buffer.reserve(CHUNK_BYTES + CHUNK_BYTES / 16);
+                self.out.buffer.reserve(CHUNK_BYTES + CHUNK_BYTES / 16);
             }
             let stage = core::mem::replace(&mut self.stage, Stage::End);
             self.stage = self.write_stage(stage);
         }
-        let len = self.buffer.len().min(CHUNK_BYTES);
-        Ok((len > 0).then(|| self.buffer.split_to(len).freeze()))
+        self.out.parts.pop_front().or_else(|| {
+            let len = self.out.buffer.len().min(CHUNK_BYTES);
+            (len > 0).then(|| SnapshotPart::Bytes(self.out.buffer.split_to(len).freeze()))
+        })
     }
 }
 
-fn write_record(buffer: &mut BytesMut, tag: u8, version: &Version) {
-    Sink::byte(buffer, tag);
-    buffer.slice(version.key());
-    if tag == TAG_DELETE {
-        buffer.signed(version.modified().get());
-        return;
+impl SnapshotSource for FrozenStore {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        self.pull().map(SnapshotPart::read).transpose()
     }
-    let written = version.written();
-    buffer.signed(written.created.get());
-    buffer.signed(version.modified().get());
-    buffer.signed(written.puts);
-    buffer.signed(written.lease);
-    buffer.slice(written.value);
+
+    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
+        self.out.has_blobs = self.mvcc.keeps_blob_ids;
+        Ok(self.pull())
+    }
 }
 
-/// Reads a snapshot into a new map.
+/// Reads a snapshot into a new map, which keeps the ids of blobs if asked to.
 ///
 /// # Errors
 ///
 /// [`SnapshotError`] if the source fails, or if its bytes are not a complete, sound snapshot.
 pub(crate) fn restore(
     source: &mut dyn SnapshotSource,
+    keeps_blob_ids: bool,
 ) -> Result<(Mvcc, AuthStore, Leases), SnapshotError> {
     let mut stream = Stream { source, chunk: Bytes::new(), at: 0 };
     let Header { revision, compacted, auth, mut leases } = read_header(&mut stream)?;
@@ -246,11 +312,11 @@ pub(crate) fn restore(
         last_revision: None,
         digest: begin_digest(revision, compacted, &auth_bytes(&auth), &lease_bytes(&leases)),
     };
+    restored.mvcc.keeps_blob_ids = keeps_blob_ids;
     loop {
         match stream.byte()? {
-            TAG_BASE => restored.base(&mut stream)?,
-            TAG_PUT => restored.change(&mut stream, TAG_PUT)?,
-            TAG_DELETE => restored.change(&mut stream, TAG_DELETE)?,
+            tag @ (TAG_BASE | TAG_LARGE_BASE) => restored.base(&mut stream, tag)?,
+            tag @ (TAG_PUT | TAG_LARGE_PUT | TAG_DELETE) => restored.change(&mut stream, tag)?,
             TAG_END => break,
             tag => return Err(stream.malformed(&format!("unknown record {tag}"))),
         }
@@ -334,11 +400,13 @@ struct Record {
     key: Bytes,
     numbers: Numbers,
     value: Bytes,
+    /// Empty unless the record is large.
+    blob_ids: Bytes,
 }
 
 impl Restored {
-    fn base(&mut self, stream: &mut Stream<'_>) -> Result<(), SnapshotError> {
-        let record = Record::read(stream, TAG_BASE)?;
+    fn base(&mut self, stream: &mut Stream<'_>, tag: u8) -> Result<(), SnapshotError> {
+        let record = Record::read(stream, tag)?;
         let is_valid = self.last_revision.is_none()
             && record.key > self.last_key
             && record.numbers.modified < self.compacted
@@ -347,8 +415,13 @@ impl Restored {
         if !is_valid {
             return Err(stream.malformed("invalid key at the compacted revision"));
         }
-        self.feed(TAG_BASE, &record);
-        self.mvcc.restore_base(&record.key, record.written(), record.numbers.modified);
+        self.feed(tag, &record);
+        self.mvcc.restore_base(
+            &record.key,
+            record.written(),
+            record.numbers.modified,
+            &record.blob_ids,
+        );
         self.last_key = record.key;
         Ok(())
     }
@@ -359,13 +432,14 @@ impl Restored {
         let is_in_order = !record.key.is_empty()
             && record.numbers.modified >= least
             && record.numbers.modified <= self.revision;
-        let is_put = tag == TAG_PUT;
+        let is_put = tag != TAG_DELETE;
         let (place, before) = self.mvcc.newest_version(&record.key);
         if !is_in_order || !self.follows(before, &record, is_put) {
             return Err(stream.malformed("invalid change"));
         }
         self.feed(tag, &record);
-        self.mvcc.record(record.numbers.modified, place, &record.key, record.written());
+        let modified = record.numbers.modified;
+        self.mvcc.record_with(modified, place, &record.key, record.written(), &record.blob_ids);
         self.last_revision = Some(record.numbers.modified);
         Ok(())
     }
@@ -411,7 +485,9 @@ impl Restored {
     }
 
     fn feed(&mut self, tag: u8, record: &Record) {
-        feed_record(&mut self.digest, tag, &record.key, record.numbers.modified, record.written());
+        let value = if record.blob_ids.is_empty() { &record.value } else { &record.blob_ids };
+        let written = Written { value, ..record.written() };
+        feed_record(&mut self.digest, tag, &record.key, record.numbers.modified, written);
     }
 }
 
@@ -421,7 +497,7 @@ impl Record {
         if tag == TAG_DELETE {
             let (created, modified) = (Revision::FRESH, Revision::new(stream.signed()?));
             let numbers = Numbers { created, modified, version: 0, lease: 0 };
-            return Ok(Self { key, numbers, value: Bytes::new() });
+            return Ok(Self { key, numbers, value: Bytes::new(), blob_ids: Bytes::new() });
         }
         let numbers = Numbers {
             created: Revision::new(stream.signed()?),
@@ -429,7 +505,17 @@ impl Record {
             version: stream.signed()?,
             lease: stream.signed()?,
         };
-        Ok(Self { key, numbers, value: stream.slice()? })
+        if tag < TAG_LARGE_BASE {
+            return Ok(Self { key, numbers, value: stream.slice()?, blob_ids: Bytes::new() });
+        }
+        let len = stream.length()?;
+        let blob_ids = stream.exactly(len.div_ceil(Blob::BYTES_MAX) * BlobId::ENCODED_BYTES)?;
+        let sizes = blob_ids.as_chunks().0.iter().map(|id| BlobId::from_bytes(*id).size());
+        let expected = (0..len).step_by(Blob::BYTES_MAX).map(|at| Blob::BYTES_MAX.min(len - at));
+        if len <= SMALL_VALUE_BYTES_MAX || !sizes.eq(expected) {
+            return Err(stream.malformed("blobs that do not fit the length of their value"));
+        }
+        Ok(Self { key, numbers, value: stream.exactly(len)?, blob_ids })
     }
 
     fn written(&self) -> Written<'_> {
@@ -480,11 +566,19 @@ impl Stream<'_> {
         self.unsigned().map(unfold)
     }
 
-    /// Reads a length-prefixed slice. Memory grows with the bytes that arrive, not with the
-    /// announced length.
+    fn length(&mut self) -> Result<usize, SnapshotError> {
+        usize::try_from(self.unsigned()?)
+            .map_err(|_| self.malformed("a length that exceeds the memory"))
+    }
+
+    /// Reads a length-prefixed slice.
     fn slice(&mut self) -> Result<Bytes, SnapshotError> {
-        let len = usize::try_from(self.unsigned()?)
-            .map_err(|_| self.malformed("a length that exceeds the memory"))?;
+        let len = self.length()?;
+        self.exactly(len)
+    }
+
+    /// Memory grows with the bytes that arrive, not with the announced length.
+    fn exactly(&mut self, len: usize) -> Result<Bytes, SnapshotError> {
         if len <= self.chunk.len() {
             self.at += len as u64;
             return Ok(self.chunk.split_to(len));
@@ -517,3 +611,7 @@ const TAG_END: u8 = 0;
 const TAG_BASE: u8 = 1;
 const TAG_PUT: u8 = 2;
 const TAG_DELETE: u8 = 3;
+/// What a value of blobs adds to the tag of its record.
+const LARGE: u8 = 3;
+const TAG_LARGE_BASE: u8 = TAG_BASE + LARGE;
+const TAG_LARGE_PUT: u8 = TAG_PUT + LARGE;

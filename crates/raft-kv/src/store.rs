@@ -425,8 +425,22 @@ impl KvStore {
     ///
     /// [`SnapshotError`] if the source fails, or if the snapshot is incomplete or invalid.
     pub fn from_snapshot(snapshot: &mut dyn SnapshotSource) -> Result<Self, SnapshotError> {
-        let (mvcc, auth, leases) = snapshot::restore(snapshot)?;
+        Self::restored(snapshot, false)
+    }
+
+    pub(crate) fn restored(
+        snapshot: &mut dyn SnapshotSource,
+        is_incremental: bool,
+    ) -> Result<Self, SnapshotError> {
+        let (mvcc, auth, leases) = snapshot::restore(snapshot, is_incremental)?;
         Ok(Self { mvcc, auth: Arc::new(auth), leases })
+    }
+
+    /// Makes values above 1 KiB the [`Blob`](raft_core::Blob)s of snapshots, so that a node writes
+    /// each once. Call it before the store gets its data: each snapshot hashes earlier values.
+    /// All nodes must be later than version 0.2. Backups stay whole.
+    pub const fn take_incremental_snapshots(&mut self) {
+        self.mvcc.keeps_blob_ids = true;
     }
 }
 
@@ -476,7 +490,7 @@ impl StateMachine for KvStore {
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-        *self = Self::from_snapshot(snapshot)?;
+        *self = Self::restored(snapshot, self.mvcc.keeps_blob_ids)?;
         Ok(())
     }
 

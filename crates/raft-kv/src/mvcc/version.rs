@@ -5,9 +5,10 @@
 //!
 //! ```text
 //! modified    8 bytes
-//! key start   1 byte: where the key begins
+//! key start   1 byte: where the key begins; the highest bit is set if there are blob ids
 //! numbers     varints: puts, length of the key, lease, age, change, distance of the skip, depth
 //! key, value
+//! blob ids    of a large value, one for each MiB, if the store takes incremental snapshots
 //! ```
 //!
 //! * A version never changes once it is written: the index, the history, frozen snapshots and
@@ -16,6 +17,8 @@
 
 use core::fmt;
 use core::ops::Range;
+
+use raft_core::{Blob, BlobId};
 
 use super::revision::{ChangeNumber, Revision};
 use crate::codec::Sink;
@@ -62,12 +65,34 @@ impl Links {
 
 const KEY_START_AT: usize = 8;
 const NUMBERS_AT: usize = 9;
+const HAS_BLOB_IDS: u8 = 0x80;
+/// A value that is longer than this is made of blobs in an incremental snapshot.
+pub(crate) const SMALL_VALUE_BYTES_MAX: usize = 1 << 10;
 /// The maximum size of the fields before the key: seven varints of ten bytes each.
 const HEAD_BYTES_MAX: usize = NUMBERS_AT + 7 * 10;
 
+/// The encoded ids of the blobs of a value; none if it is small.
+pub(crate) fn blob_ids_of(value: &[u8]) -> Vec<u8> {
+    let large = if value.len() > SMALL_VALUE_BYTES_MAX { value } else { &[] };
+    let id = |piece: &[u8]| BlobId::new(blake3::hash(piece).as_bytes(), piece.len());
+    large.chunks(Blob::BYTES_MAX).flat_map(|piece| id(piece).to_bytes()).collect()
+}
+
 impl Version {
     pub(crate) fn new(key: &[u8], modified: Revision, written: Written<'_>, links: Links) -> Self {
-        let mut bytes = Vec::with_capacity(HEAD_BYTES_MAX + key.len() + written.value.len());
+        Self::with_blob_ids(key, modified, written, links, &[])
+    }
+
+    /// `blob_ids` are empty, or those of [`blob_ids_of`].
+    pub(crate) fn with_blob_ids(
+        key: &[u8],
+        modified: Revision,
+        written: Written<'_>,
+        links: Links,
+        blob_ids: &[u8],
+    ) -> Self {
+        let len = HEAD_BYTES_MAX + key.len() + written.value.len() + blob_ids.len();
+        let mut bytes = Vec::with_capacity(len);
         bytes.write(&modified.get().to_le_bytes());
         bytes.byte(0);
         bytes.unsigned(written.puts.cast_unsigned());
@@ -79,9 +104,11 @@ impl Version {
         bytes.unsigned(links.change.wrapping_add(1));
         bytes.unsigned(links.change - links.skip);
         bytes.unsigned(links.depth);
-        bytes[KEY_START_AT] = u8::try_from(bytes.len()).expect("the head is short");
+        let flag = if blob_ids.is_empty() { 0 } else { HAS_BLOB_IDS };
+        bytes[KEY_START_AT] = u8::try_from(bytes.len()).expect("the head is short") | flag;
         bytes.write(key);
         bytes.write(written.value);
+        bytes.write(blob_ids);
         Self(Allocation::from_header_and_slice((), &bytes))
     }
 
@@ -101,7 +128,7 @@ impl Version {
     pub(crate) fn written(&self) -> Written<'_> {
         let [puts, key_len, lease, age] = self.numbers();
         Written {
-            value: &self.0.slice[self.key_of_len(key_len).end..],
+            value: &self.0.slice[self.value_range(self.key_of_len(key_len).end)],
             lease: lease.cast_signed(),
             created: Revision::new(self.modified().get().wrapping_sub(age.cast_signed())),
             puts: puts.cast_signed(),
@@ -120,8 +147,16 @@ impl Version {
     }
 
     pub(crate) fn key_value(&self) -> KeyValue {
-        let value = SharedBytes::part_of(&self.0, self.key_range().end..self.0.slice.len());
-        KeyValue { value, ..self.key_only() }
+        KeyValue { value: self.shared_value(), ..self.key_only() }
+    }
+
+    pub(crate) fn shared_value(&self) -> SharedBytes {
+        SharedBytes::part_of(&self.0, self.value_range(self.key_range().end))
+    }
+
+    /// What [`with_blob_ids`](Self::with_blob_ids) was given.
+    pub(crate) fn blob_ids(&self) -> &[u8] {
+        &self.0.slice[self.value_range(self.key_range().end).end..]
     }
 
     pub(crate) fn key_only(&self) -> KeyValue {
@@ -138,7 +173,17 @@ impl Version {
 
     /// The length of key and value.
     pub(crate) fn content_len(&self) -> usize {
-        self.0.slice.len() - usize::from(self.0.slice[KEY_START_AT])
+        let key = self.key_range();
+        self.value_range(key.end).end - key.start
+    }
+
+    fn value_range(&self, start: usize) -> Range<usize> {
+        let end = self.0.slice.len();
+        if self.0.slice[KEY_START_AT] & HAS_BLOB_IDS == 0 {
+            return start..end;
+        }
+        let blobs = (end - start).div_ceil(Blob::BYTES_MAX + BlobId::ENCODED_BYTES);
+        start..end - blobs * BlobId::ENCODED_BYTES
     }
 
     fn key_range(&self) -> Range<usize> {
@@ -147,7 +192,7 @@ impl Version {
     }
 
     fn key_of_len(&self, len: u64) -> Range<usize> {
-        let start = usize::from(self.0.slice[KEY_START_AT]);
+        let start = usize::from(self.0.slice[KEY_START_AT] & !HAS_BLOB_IDS);
         start..start + usize::try_from(len).expect("the key is in memory")
     }
 
@@ -191,6 +236,21 @@ mod tests {
                 assert_eq!((version.written(), version.links()), (written, links));
                 assert!(!version.is_tombstone());
             }
+        }
+    }
+
+    #[test]
+    fn blob_ids_are_not_part_of_the_value_at_any_length() {
+        let most = Blob::BYTES_MAX;
+        for (len, blobs) in [(1024, 0), (1025, 1), (most, 1), (most + 1, 2), (2 * most, 2)] {
+            let value = vec![7; len];
+            let written = Written { value: &value, lease: 0, created: Revision::FRESH, puts: 1 };
+            let (ids, links) = (blob_ids_of(&value), Links::FORGOTTEN);
+            let version = Version::with_blob_ids(b"key", Revision::FRESH, written, links, &ids);
+            assert_eq!(ids.len(), blobs * BlobId::ENCODED_BYTES);
+            assert!(version.written() == written && version.key_value().value == value[..]);
+            assert_eq!((version.key(), version.blob_ids()), (&b"key"[..], &ids[..]));
+            assert_eq!(version.content_len(), 3 + len);
         }
     }
 

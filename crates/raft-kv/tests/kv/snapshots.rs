@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raft_core::{SnapshotError, SnapshotSource, StateMachine};
+use raft_core::{BlobId, SnapshotError, SnapshotPart, SnapshotSource, StateMachine};
 use raft_kv::{Command, KvStore, RangeRequest, RequestError, RequestOp, SharedStore};
 
 use crate::fixture::{Fixture, always, put, range};
@@ -184,4 +184,64 @@ fn a_reader_of_a_large_range_sees_one_revision_while_commands_are_applied() {
     });
     let last = store.range(&range("z", "")).unwrap();
     assert_eq!(last.kvs[0].value, number.to_string().as_str());
+}
+
+/// The bytes of the snapshot that a node stores, and the size and the age of each of its blobs.
+fn parts(store: &KvStore) -> (Vec<u8>, Vec<(usize, u64)>) {
+    let (mut frozen, mut bytes, mut blobs) = (store.freeze(), Vec::new(), Vec::new());
+    while let Some(part) = frozen.next_part().unwrap() {
+        if let SnapshotPart::Blob(blob) = &part {
+            blobs.push((blob.id().size(), blob.since()));
+        }
+        bytes.extend(part.read().unwrap());
+    }
+    (bytes, blobs)
+}
+
+#[test]
+fn large_values_are_blobs_only_in_the_incremental_snapshots_of_a_node() {
+    let fill = |incremental_from| {
+        let mut fixture = Fixture::default();
+        for (at, (key, len)) in
+            [("a", 1025), ("b", 1024), ("c", (1 << 20) + 5), ("a", 2000)].into_iter().enumerate()
+        {
+            if at == incremental_from {
+                fixture.0.take_incremental_snapshots();
+            }
+            fixture.put(key, &key.repeat(len));
+        }
+        fixture.compact(4).unwrap();
+        fixture.0
+    };
+    let (whole, early, late) = (fill(9), fill(0), fill(3));
+    let backup = whole.freeze().read_all().unwrap();
+    assert!(parts(&whole) == (backup.clone(), Vec::new()));
+    assert!(early.freeze().read_all().unwrap() == backup && early.stats() == whole.stats());
+    let (bytes, blobs) = parts(&early);
+    assert_eq!(blobs, [(1025, 2), (1 << 20, 4), (5, 4), (2000, 5)]);
+    assert!(parts(&late).0 == bytes);
+
+    for snapshot in [&bytes, &backup] {
+        let mut follower = fill(0);
+        follower.restore(&mut Some(Bytes::from(snapshot.clone()))).unwrap();
+        assert!(parts(&follower).0 == bytes && follower.digest() == whole.digest());
+        assert!(parts(&restore(snapshot.clone()).unwrap()).0 == backup);
+    }
+}
+
+#[test]
+fn a_large_record_keeps_its_format_and_damage_outside_of_its_blob_is_noticed() {
+    let (mut fixture, value) = (Fixture::default(), "v".repeat(1025));
+    fixture.0.take_incremental_snapshots();
+    fixture.put("k", &value);
+    let id = BlobId::new(blake3::hash(value.as_bytes()).as_bytes(), 1025).to_bytes();
+    let bytes = parts(&fixture.0).0;
+    let head = [&b"rkvs\x01\x04\x01\x05\x01k\x04\x04\x02\x00\x81\x08"[..], &id].concat();
+    assert_eq!(bytes[..head.len()], head);
+    assert_eq!(bytes[head.len() + 1025..], [0, 53, 70, 71, 51, 190, 69, 170, 166]);
+    for at in (0..head.len()).chain(head.len() + 1025..bytes.len()) {
+        let mut damaged = bytes.clone();
+        damaged[at] ^= 4;
+        assert!(restore(damaged).is_err(), "byte {at}");
+    }
 }
