@@ -6,12 +6,13 @@
 //!   different paths and must still be equal.
 
 use std::fmt;
+use std::iter::from_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raft_core::{
-    Durable, EntryId, FatalError, Index, NodeId, SnapshotError, SnapshotSource, Splittable,
-    StateMachine,
+    Durable, EntryId, FatalError, Index, NodeId, SnapshotError, SnapshotPart, SnapshotParts,
+    SnapshotSource, Splittable, StateMachine,
 };
 
 use crate::choice::mix;
@@ -247,7 +248,18 @@ impl<M: StateMachine> CheckedStateMachine<M> {
         // The other state machine gets content first, to check that a restore replaces all of it.
         let _ = other.apply(id, command);
         let mut snapshot = self.state_machine.snapshot()?;
-        if let Err(error) = other.restore(&mut *snapshot) {
+        // A node stores parts, and a backup has chunks.
+        let checked = |part| match part {
+            SnapshotPart::Blob(blob) => raft_storage::read_blob(blob).map(SnapshotPart::Bytes),
+            SnapshotPart::Bytes(_) => Ok(part),
+        };
+        let restored = if id.index.get().is_multiple_of(2) {
+            let parts = from_fn(|| snapshot.next_part().transpose());
+            other.restore(&mut SnapshotParts::new(parts.map(|part| part.and_then(checked))))
+        } else {
+            other.restore(&mut *snapshot)
+        };
+        if let Err(error) = restored {
             let text =
                 format!("after entry {id} a snapshot was taken that cannot be restored: {error}");
             self.report_violation("snapshots", text);

@@ -7,6 +7,7 @@
 //! * After every event the oracles check the node it touched. The first failure ends the run.
 
 mod backups;
+mod blobs;
 mod client_checks;
 mod clients;
 pub(crate) mod clock;

@@ -16,7 +16,9 @@ mod thorough;
 
 use std::panic;
 
-use raft_core::{EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine};
+use raft_core::{
+    EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotPart, SnapshotSource, StateMachine,
+};
 use raft_kv::{
     Command, CompactionRequest, Compare, CompareResult, CompareTarget, DeleteRangeRequest,
     PutRequest, Query, RangeRequest, RequestOp, Response, SharedStore, SortOrder, SortTarget,
@@ -97,6 +99,13 @@ struct Frozen {
 }
 
 impl SnapshotSource for Frozen {
+    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
+        if self.commands.is_none() {
+            return self.store.next_part();
+        }
+        Ok(self.next_chunk()?.map(SnapshotPart::Bytes))
+    }
+
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
         let Some(commands) = self.commands.take() else { return self.store.next_chunk() };
         let count = u32::try_from(commands.len()).expect("a simulation has few commands");
@@ -211,7 +220,11 @@ impl Draw<'_> {
 impl Workload for Mixture {
     fn next(&self, choices: &Choices, client: u32, number: u64) -> Request {
         let draw = Draw { choices, revisions: i64::try_from(number / 2).unwrap_or(i64::MAX) };
-        let value = format!("c{client}.{number}").into_bytes();
+        let mut value = format!("c{client}.{number}").into_bytes();
+        if number.is_multiple_of(5) {
+            // A value of this size is a blob.
+            value.resize(1025, b'.');
+        }
         let command = match draw.below(20) {
             0..=6 => Command::Put(draw.put(&value)),
             7 | 8 => Command::DeleteRange(draw.delete()),
@@ -228,7 +241,11 @@ impl Workload for Mixture {
 }
 
 fn simulate(seeds: u64, forgets: bool) -> Summary {
-    let make = move || Compared { forgets, ..Compared::default() };
+    let make = move || {
+        let compared = Compared { forgets, ..Compared::default() };
+        compared.store.take_incremental_snapshots();
+        compared
+    };
     check(&Config::from_env_or(seeds), &Plan::new(make, Mixture).events(4_000))
 }
 

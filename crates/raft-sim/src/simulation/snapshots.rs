@@ -10,6 +10,7 @@ use raft_core::{
 };
 
 use super::Simulation;
+use super::blobs::with_blobs;
 use super::event::{ChunkRequest, Event};
 use super::machine::{DiskJob, DiskWork, Fetching, SnapshotJob, SnapshotWork};
 use super::network::machine_of;
@@ -195,6 +196,12 @@ impl Simulation {
             .applier
             .capture(&capture)
             .map_err(|halt| Failure::on_node("state machine", id, halt.to_string()))?;
+        // A node sometimes takes a whole snapshot, as after a start without the flag of `raftd`.
+        let is_whole = (capture.last_included().index.get() + id.get()).is_multiple_of(11);
+        let source = match self.parameters.blob_bytes().filter(|_| !is_whole) {
+            Some(bytes) => with_blobs(source, bytes),
+            None => source,
+        };
         process.is_capturing = true;
         let last = capture.last_included();
         process.disk_queue.push_back(DiskJob::Snapshot(SnapshotJob::Build(capture, source)));
