@@ -128,6 +128,8 @@ pub struct Config {
     pub snapshot_send_rate: Option<u64>,
     /// The compression of the snapshots of this member. Default none.
     pub snapshot_compression: SnapshotCompression,
+    /// Whether snapshots name large values instead of copying them. Default off.
+    pub has_incremental_snapshots: bool,
     /// Largest request of a client, in bytes. Default 1.5 MiB.
     pub max_request_bytes: u64,
     /// Most operations in one transaction. Default 128.

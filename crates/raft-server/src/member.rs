@@ -15,6 +15,7 @@ pub(crate) mod downgrade;
 mod fixtures;
 pub(crate) mod freshness;
 pub(crate) mod gauges;
+pub(crate) mod incremental_snapshots;
 pub mod join;
 pub(crate) mod lease_ticker;
 mod list;
@@ -33,6 +34,7 @@ pub mod trouble;
 pub(crate) mod writes;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use raft_api::EtcdError;
@@ -110,6 +112,8 @@ pub struct Member {
     pub(crate) backup_peers: backups::peers::Peers,
     /// What this member has decided by itself.
     pub(crate) decisions: Decisions,
+    /// Whether its next snapshot is incremental.
+    pub(crate) gives_blobs: Arc<AtomicBool>,
     pub(crate) process: Arc<survey::Process>,
     /// Set when the member stops: streaming answers then end.
     pub stopping: watch::Sender<bool>,

@@ -94,8 +94,8 @@ impl Maintenance for Api {
         _: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         // The store frees memory by itself. The disk is freed by the next snapshot, for which only
-        // a full disk cannot wait.
-        if !self.0.raft.metrics().has_disk_room() {
+        // a full disk cannot wait. An incremental one costs little.
+        if !self.0.raft.metrics().has_disk_room() || self.0.config.has_incremental_snapshots {
             self.0.raft.compact_log();
         }
         // The answer of etcd has no header.

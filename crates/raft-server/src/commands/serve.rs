@@ -37,6 +37,7 @@ use crate::member::backups::{self, Backups, back_up, look_before_founding};
 use crate::member::clones::store_name;
 use crate::member::corruption_check::compare_data;
 use crate::member::freshness::{CatchUp, follow_cluster};
+use crate::member::incremental_snapshots;
 use crate::member::join::MemberIdentity;
 use crate::member::lease_ticker::{RENEWALS_AT_LEADER_MAX, tick_leases};
 use crate::member::marker::{self, Marker};
@@ -210,6 +211,7 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(trouble::log_troubles(Arc::clone(member)));
     background.spawn(announce_when_ready(Arc::clone(member)));
     background.spawn(tick_leases(Arc::clone(member)));
+    background.spawn(incremental_snapshots::follow(Arc::clone(member)));
     let (raft, store) = (member.raft.clone(), member.store.clone());
     background.spawn(compact_periodically(raft, store, member.config.retention));
     let own = Arc::clone(member);
@@ -294,13 +296,17 @@ fn log_start(config: &Config, identity: MemberIdentity) {
 
 fn machine_for(config: &Config, backups: Option<&Backups>) -> Machine {
     let metrics = if config.has_extensive_metrics { Metrics::extensive() } else { Metrics::new() };
-    Machine {
+    let machine = Machine {
         tokens: Tokens::new(config.users.token_ttl),
         metrics: Arc::new(metrics),
         tail: backups.map(|backups| backups.tail.clone()),
         audits: !config.audit_prefixes.is_empty(),
         ..Machine::default()
+    };
+    if config.has_incremental_snapshots {
+        machine.store.take_incremental_snapshots();
     }
+    machine
 }
 
 /// Recovers the node and connects to its peers.
@@ -316,7 +322,7 @@ fn start_node(
     let doorkeeper = Doorkeeper::default();
     let (store, announced) = (machine.store.clone(), machine.announced.clone());
     let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
-    let handover = machine.handover.clone();
+    let (handover, gives_blobs) = (machine.handover.clone(), Arc::clone(&machine.gives_blobs));
     let transport = transport::transport(
         &config,
         announced.clone(),
@@ -373,10 +379,12 @@ fn start_node(
         continuous_backups,
         backup_peers: Peers::default(),
         decisions: Decisions::default(),
+        gives_blobs,
         process,
         stopping: watch::Sender::new(false),
     });
     doorkeeper.get_or_init(|| Arc::downgrade(&member));
+    incremental_snapshots::choose_format(&member, None);
     Ok((member, host))
 }
 

@@ -9,7 +9,7 @@ mod working;
 
 pub(super) use self::shapes::{Item, Shape};
 pub use self::working::WORKING;
-use super::go_flags::Flag;
+use super::go_flags::{Flag, Kind};
 use super::ignored_flags::{INEFFECTIVE, REFUSED};
 
 /// A flag of the server, with its place in the help.
@@ -32,6 +32,33 @@ impl Row {
     pub(super) fn is_own(&self) -> bool {
         matches!(self.group, Group::Healing | Group::Backups)
     }
+}
+
+const fn works(
+    group: Group,
+    name: &'static str,
+    default: &'static str,
+    example: &'static str,
+    help: &'static str,
+) -> Row {
+    let flag = Flag { name, kind: Kind::Value, example };
+    Row { flag, default, help, group, support: Support::Works }
+}
+
+const fn time(
+    group: Group,
+    name: &'static str,
+    default: &'static str,
+    example: &'static str,
+    help: &'static str,
+) -> Row {
+    let flag = Flag { name, kind: Kind::Time, example };
+    Row { flag, default, help, group, support: Support::Works }
+}
+
+const fn switch(group: Group, name: &'static str, help: &'static str) -> Row {
+    let flag = Flag { name, kind: Kind::Switch, example: "true" };
+    Row { flag, default: "false", help, group, support: Support::Works }
 }
 
 /// The headings of the help, in this order.

@@ -541,7 +541,7 @@ const HTTPS: &[&str] =
     &["--listen-client-urls=https://127.0.0.1:1", "--advertise-client-urls=https://127.0.0.1:1"];
 
 /// A command line that breaks one rule, and how the sentence about it begins.
-const RULES: [(&[&str], &str); 51] = [
+const RULES: [(&[&str], &str); 52] = [
     (&["--name="], "--name is empty; write for example --name=n1"),
     (&["--name=a b"], "--name \"a b\" is invalid: commas, equals signs, slashes and spaces"),
     (&["--listen-peer-urls=localhost:1"], "--listen-peer-urls: \"localhost:1\" has no scheme"),
@@ -683,6 +683,10 @@ const RULES: [(&[&str], &str); 51] = [
     (
         &["--snapshot-compression=gzip"],
         "--snapshot-compression \"gzip\" is invalid: expected none or zstd",
+    ),
+    (
+        &["--incremental-snapshots", "--allow-downgrade"],
+        "--incremental-snapshots writes a format that --allow-downgrade forbids; remove one",
     ),
     (&["--sync-mode=lazy"], "--sync-mode \"lazy\" is invalid: expected full, normal or none"),
     (

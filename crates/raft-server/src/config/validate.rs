@@ -41,9 +41,8 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
     );
     let ports = ports(&mut parsed, &data_dir, &addresses, &initial_cluster);
     warnings.extend(tls::warnings(&ports, &addresses.listen_peer));
-    let initial_cluster_token =
-        parsed.text("initial-cluster-token").unwrap_or(super::ids::DEFAULT_TOKEN);
-    let initial_cluster_token = initial_cluster_token.to_owned();
+    let token = parsed.text("initial-cluster-token").unwrap_or(super::ids::DEFAULT_TOKEN);
+    let initial_cluster_token = token.to_owned();
     let preferred_leaders =
         preferred_leaders(&mut parsed, &initial_cluster, &initial_cluster_token);
     let (heartbeat_interval, election_timeout) = timing(&mut parsed);
@@ -76,6 +75,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         quota: quota(&mut parsed),
         snapshot_send_rate: snapshot_send_rate(&mut parsed),
         snapshot_compression: snapshot_compression(&mut parsed),
+        has_incremental_snapshots: has_incremental_snapshots(&mut parsed),
         max_request_bytes: max_request_bytes(&mut parsed, warnings),
         max_txn_ops: parsed.number(flag("max-txn-ops"), 128, (1, TXN_OPS_MAX)),
         clients: clients(&mut parsed, warnings),
@@ -355,6 +355,16 @@ fn timing(parsed: &mut Parsed) -> (Duration, Duration) {
         ));
     }
     (Duration::from_millis(heartbeat), Duration::from_millis(election))
+}
+
+fn has_incremental_snapshots(parsed: &mut Parsed) -> bool {
+    let is_on = parsed.is_on("incremental-snapshots");
+    if is_on && parsed.is_on("allow-downgrade") {
+        let problem = "--incremental-snapshots writes a format that --allow-downgrade forbids; \
+                       remove one";
+        parsed.problems.push(problem.to_owned());
+    }
+    is_on
 }
 
 fn snapshot_compression(parsed: &mut Parsed) -> SnapshotCompression {

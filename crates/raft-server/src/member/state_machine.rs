@@ -19,6 +19,7 @@ use raft_api::etcdserverpb::Member;
 use raft_api::prost::{self, Message};
 use raft_archive::Tail;
 use raft_kv::{Action, Answer, LeaseChange, Proposal, Response, SharedBytes, SharedStore};
+use raft_runtime::application::SnapshotPart;
 use raft_runtime::{
     Awaited, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
@@ -208,6 +209,8 @@ pub struct Machine {
     pub(crate) tail: Option<Tail>,
     /// The revision after the last command that the tail has got.
     pub(crate) tail_revision: i64,
+    /// Whether a snapshot passes on the blobs of the store (`incremental_snapshots.rs`).
+    pub(crate) gives_blobs: Arc<AtomicBool>,
 }
 
 impl Default for Machine {
@@ -225,6 +228,7 @@ impl Default for Machine {
             clock: BatchClock::default(),
             tail: None,
             tail_revision: 1,
+            gives_blobs: Arc::default(),
         }
     }
 }
@@ -400,7 +404,8 @@ impl StateMachine for Machine {
             head.put_u64_le(mirror.len() as u64);
             head.put_slice(&mirror);
         }
-        Ok(Box::new(MachineSnapshot { head: Some(head.freeze()), store: self.store.snapshot()? }))
+        let (head, gives_blobs) = (Some(head.freeze()), self.gives_blobs.load(Ordering::Relaxed));
+        Ok(Box::new(MachineSnapshot { head, store: self.store.snapshot()?, gives_blobs }))
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
@@ -428,6 +433,7 @@ impl StateMachine for Machine {
 struct MachineSnapshot {
     head: Option<Bytes>,
     store: Box<dyn SnapshotSource>,
+    gives_blobs: bool,
 }
 
 impl SnapshotSource for MachineSnapshot {
@@ -436,6 +442,13 @@ impl SnapshotSource for MachineSnapshot {
             Some(head) => Ok(Some(head)),
             None => self.store.next_chunk(),
         }
+    }
+
+    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
+        if self.gives_blobs && self.head.is_none() {
+            return self.store.next_part();
+        }
+        Ok(self.next_chunk()?.map(SnapshotPart::Bytes))
     }
 }
 

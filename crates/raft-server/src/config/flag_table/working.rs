@@ -1,6 +1,6 @@
 //! The flags that work.
 
-use super::{Group, Row, Support};
+use super::{Group, Row, Support, switch, time, works};
 use crate::config::go_flags::{Flag, Kind};
 
 /// The flags that work, in the order of the help.
@@ -383,6 +383,12 @@ pub static WORKING: &[Row] = &[
         "zstd",
         "Compression of snapshots, on disk and between members: none or zstd.",
     ),
+    switch(
+        Group::Raft,
+        "incremental-snapshots",
+        "Store each value above 1 KiB once, and send a member only those that it lacks. Restart \
+         without it before going back to version 0.2.",
+    ),
     works(
         Group::Raft,
         "snapshot-send-rate",
@@ -578,30 +584,3 @@ pub static WORKING: &[Row] = &[
     switch(Group::Information, "version", "Print the version and exit."),
     switch(Group::Information, "help", "Print this help and exit."),
 ];
-
-const fn works(
-    group: Group,
-    name: &'static str,
-    default: &'static str,
-    example: &'static str,
-    help: &'static str,
-) -> Row {
-    let flag = Flag { name, kind: Kind::Value, example };
-    Row { flag, default, help, group, support: Support::Works }
-}
-
-const fn time(
-    group: Group,
-    name: &'static str,
-    default: &'static str,
-    example: &'static str,
-    help: &'static str,
-) -> Row {
-    let flag = Flag { name, kind: Kind::Time, example };
-    Row { flag, default, help, group, support: Support::Works }
-}
-
-const fn switch(group: Group, name: &'static str, help: &'static str) -> Row {
-    let flag = Flag { name, kind: Kind::Switch, example: "true" };
-    Row { flag, default: "false", help, group, support: Support::Works }
-}

@@ -1,0 +1,124 @@
+//! Decides whether the snapshots of this member are incremental, and takes one early if that frees
+//! files of values: after a large compaction, and on the way back to whole snapshots.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::member::Member;
+use crate::member::cluster_flag::ClusterFlag;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An early snapshot may be whole, or fail, so the next one waits this long.
+const PAUSE: Duration = Duration::from_mins(1);
+
+/// A snapshot that would free less than this can wait for its turn.
+const FREED_BYTES_MIN: u64 = 16 << 20;
+
+/// Whether the next snapshot is incremental. `can_all_read` is unknown at a start, and while a
+/// member is down that has not been seen with this version. The format then stays as it is.
+fn is_incremental(has_flag: bool, can_all_read: Option<bool>, was_incremental: bool) -> bool {
+    has_flag && can_all_read.unwrap_or(was_incremental)
+}
+
+/// The sizes that say whether an early snapshot pays.
+#[derive(Clone, Copy, Debug)]
+struct Sizes {
+    store: u64,
+    /// The values that the newest snapshot names.
+    named: u64,
+    /// All files of values.
+    files: u64,
+}
+
+impl Sizes {
+    const fn needs_snapshot(self, is_incremental: bool) -> bool {
+        let freed = self.named.saturating_sub(self.store);
+        if is_incremental {
+            freed >= FREED_BYTES_MIN && freed >= self.named / 4
+        } else {
+            self.files > 0
+        }
+    }
+}
+
+/// Tells the state machine the format of its next snapshots. Returns whether they are incremental.
+pub(crate) fn choose_format(member: &Member, can_all_read: Option<bool>) -> bool {
+    let was = member.gives_blobs.load(Ordering::Relaxed)
+        || member.raft.metrics().snapshots().newest_blob_bytes > 0;
+    let is = is_incremental(member.config.has_incremental_snapshots, can_all_read, was);
+    member.gives_blobs.store(is, Ordering::Relaxed);
+    is
+}
+
+/// Runs for as long as the member does.
+pub(crate) async fn follow(member: Arc<Member>) {
+    let (mut logged, mut has_had_files, mut not_before) = (None, false, Instant::now());
+    loop {
+        let has_flag = member.config.has_incremental_snapshots;
+        let can_all_read = if has_flag { member.raft.can_all_read_blobs().await } else { None };
+        let is_incremental = choose_format(&member, can_all_read);
+        if has_flag && logged.replace(is_incremental) != Some(is_incremental) {
+            if is_incremental {
+                tracing::info!("snapshots are incremental");
+            } else {
+                tracing::info!("snapshots are whole until all members run a version after 0.2");
+            }
+        }
+        let stats = member.raft.metrics().snapshots();
+        let (named, files) = (stats.newest_blob_bytes, stats.blob_file_bytes);
+        if std::mem::replace(&mut has_had_files, files > 0) && files == 0 && !is_incremental {
+            tracing::info!("no incremental snapshot is left in the data directory");
+        }
+        let sizes = Sizes { store: member.store.bytes(), named, files };
+        // A member that catches up needs the files that it has fetched.
+        if sizes.needs_snapshot(is_incremental)
+            && Instant::now() >= not_before
+            && member.raft.catch_up_progress().is_none()
+            && take_snapshot(&member).await
+        {
+            not_before = Instant::now() + PAUSE;
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Returns `false` if the member did not get as far as to try, because it has no quorum.
+async fn take_snapshot(member: &Member) -> bool {
+    // A snapshot needs an entry after the last one. This one clears a flag that is never set.
+    let nothing = ClusterFlag::Downgrade { version: String::new() };
+    let has_entry = member.clear_flag(&nothing).await.is_ok();
+    if has_entry && let Err(error) = member.raft.snapshot().await {
+        tracing::warn!(%error, "cannot take the snapshot that would free files of values");
+    }
+    has_entry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_changes_only_when_the_versions_of_all_members_are_known() {
+        for was in [false, true] {
+            assert!(is_incremental(true, Some(true), was));
+            assert!(!is_incremental(true, Some(false), was));
+            assert_eq!(is_incremental(true, None, was), was);
+            assert!(!is_incremental(false, Some(true), was) && !is_incremental(false, None, was));
+        }
+    }
+
+    #[test]
+    fn a_snapshot_comes_early_if_it_frees_a_quarter_or_ends_the_format() {
+        let needs = |store: u64, named: u64, is_incremental| {
+            let (store, named) = (store << 20, named << 20);
+            Sizes { store, named, files: named }.needs_snapshot(is_incremental)
+        };
+        assert_eq!([needs(750, 1000, true), needs(751, 1000, true)], [true, false]);
+        assert_eq!([needs(0, 16, true), needs(0, 15, true)], [true, false]);
+        assert_eq!([needs(9, 1, false), needs(9, 0, false)], [true, false]);
+    }
+}
