@@ -110,6 +110,8 @@ calls! {
     alarm: MaintenanceClient, pb::AlarmRequest => pb::AlarmResponse;
     /// Hashes the keys and their history.
     hash_kv: MaintenanceClient, pb::HashKvRequest => pb::HashKvResponse;
+    /// Frees space on the disk.
+    defragment: MaintenanceClient, pb::DefragmentRequest => pb::DefragmentResponse;
     /// Hands leadership over, if the member leads.
     move_leader: MaintenanceClient, pb::MoveLeaderRequest => pb::MoveLeaderResponse;
     /// Returns a token for a name and a password.

@@ -15,6 +15,8 @@
 mod backups;
 #[path = "upgrade/compactions.rs"]
 mod compactions;
+#[path = "upgrade/incremental.rs"]
+mod incremental;
 
 use std::path::Path;
 use std::process::Command;
@@ -44,6 +46,7 @@ async fn main() -> Result<(), Status> {
     if is_0_1(old) {
         go_back_to_0_1(old, new).await?;
     } else {
+        incremental::run(old, new).await?;
         go_back(old, new).await?;
         backups::run(old, new).await?;
     }
@@ -131,6 +134,10 @@ struct Run {
 
 impl Run {
     async fn start(old: &Path) -> Result<Self, Status> {
+        Self::with_values(old, 200).await
+    }
+
+    async fn with_values(old: &Path, value_bytes: usize) -> Result<Self, Status> {
         // Snapshots are taken and sent between the versions, too.
         let flags = ["--snapshot-count=1000", "--snapshot-catchup-entries=100", "--bcrypt-cost=4"];
         let settings = Settings {
@@ -139,7 +146,7 @@ impl Run {
             ..Settings::default()
         };
         let cluster = Cluster::start(settings).await;
-        let load = Load::start("w", &cluster.urls(), 8, 200);
+        let load = Load::start("w", &cluster.urls(), 8, value_bytes);
         load.progress(PROGRESS).await;
         change_everything(&cluster.client(0), "old").await?;
         Ok(Self { cluster, load, stages: 0 })

@@ -142,9 +142,15 @@ impl Server {
         self.expiries.lock().expect("no task panics with this lock")
     }
 
+    /// A new value. Some are so large that incremental snapshots name them.
+    fn value(&self) -> String {
+        let number = self.unique();
+        format!("{number:.<width$}", width = if number % 6 == 0 { 1100 } else { 0 })
+    }
+
     /// A put of a new value.
     fn put(&self, key: &str) -> Request {
-        Request::put(key, self.unique())
+        Request::put(key, self.value())
     }
 
     /// Sends a request to a member as root, and records the operation.

@@ -28,6 +28,7 @@ mod files;
 mod flags;
 mod foreign;
 mod identity;
+mod incremental_snapshots;
 mod json;
 mod kv;
 mod kv_errors;

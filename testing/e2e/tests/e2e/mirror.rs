@@ -31,6 +31,7 @@ impl Pair {
             ["--snapshot-count=20", "--snapshot-catchup-entries=2", "--max-request-bytes=20000"];
         let flags = flags.map(str::to_owned).to_vec();
         let mut copy = Cluster::start(Settings { members, flags, ..Settings::default() }).await;
+        copy.set_flags(0, &["--incremental-snapshots".to_owned()]);
         let file = copy.dir().join("backup").display().to_string();
         std::fs::write(&file, source.client(0).etcd_backup().await.unwrap()).unwrap();
         copy.kill_all().await;

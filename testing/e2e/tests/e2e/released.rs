@@ -42,11 +42,12 @@ async fn the_data_of_version_0_2_0_opens_whole() {
 }
 
 /// Keys, their history, a lease, users and their permissions exist, and the cluster serves
-/// requests. It has other addresses than it had.
+/// requests. It has other addresses than it had, and one member takes incremental snapshots.
 async fn opens_whole(release: &str) {
     let flags = vec!["--initial-cluster-state=existing".to_owned()];
     let settings = Settings { token: "released".to_owned(), flags, ..Settings::default() };
     let mut cluster = Cluster::prepare(settings);
+    cluster.set_flags(1, &["--incremental-snapshots".to_owned()]);
     for member in 0..cluster.len() {
         let from = Path::new(DATA).join(release).join(cluster.name(member));
         unpack(&from, &cluster.data_dir(member));

@@ -58,7 +58,7 @@ impl Server {
 
     async fn use_keys(&self, random: &mut Random) {
         let (one, other) = (key(random), format!("k/{}", KEYS + random.below(2)));
-        let put = |key: &str| Step::Put(key.to_owned(), self.unique().to_string(), 0);
+        let put = |key: &str| Step::Put(key.to_owned(), self.value(), 0);
         let some = Keys { limit: [0, 3][random.below(2)], ..all_keys() };
         let request = match random.below(20) {
             0..=4 => Request::Range(Keys::one(&one), 0),
@@ -101,8 +101,7 @@ impl Server {
             return;
         }
         for _ in 0..=random.below(2) {
-            let put =
-                Step::Put(format!("{prefix}-{}", random.below(4)), self.unique().to_string(), id);
+            let put = Step::Put(format!("{prefix}-{}", random.below(4)), self.value(), id);
             self.ask(random, Request::steps(vec![put])).await;
         }
         for _ in 0..random.below(3) {

@@ -1,0 +1,128 @@
+//! `--incremental-snapshots`: large values are stored and sent once, and nothing else notices.
+
+use std::fs;
+
+use raft_api::etcdserverpb as pb;
+use raft_tests::{Cluster, Settings, eventually, http, run};
+
+use crate::recovery::recover_member;
+
+const FLAG: &str = "--incremental-snapshots";
+const KEYS: usize = 50;
+/// Ten values fill a chunk of a transfer.
+const VALUE_BYTES: usize = 100_000;
+
+fn value(key: usize, round: usize) -> String {
+    format!("{key:05}{round:05}").repeat(VALUE_BYTES / 10)
+}
+
+/// A cluster with all keys, whose members have incremental snapshots of them.
+async fn filled(members: usize) -> Cluster {
+    let flags = vec!["--snapshot-catchup-entries=1".to_owned()];
+    let mut cluster = Cluster::prepare(Settings { members, flags, ..Settings::default() });
+    for member in 0..members {
+        cluster.set_flags(member, &[FLAG.to_owned()]);
+        cluster.launch(member);
+    }
+    for member in 0..members {
+        cluster.log(member).wait_for(0, "snapshots are incremental").await;
+    }
+    for key in 0..KEYS {
+        eventually("a write", async || {
+            cluster.client(0).write(&format!("k{key}"), &value(key, 0)).await
+        })
+        .await;
+    }
+    for member in 0..members {
+        has_values(&cluster, member, |_| 0).await;
+        take_snapshot(&cluster, member, KEYS).await;
+    }
+    cluster
+}
+
+async fn metric(cluster: &Cluster, member: usize, name: &str) -> usize {
+    let all = http(cluster.ports().client(member), "GET", "/metrics").await.unwrap().body;
+    all.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect(name)
+}
+
+/// Waits for a snapshot that names at least this many values.
+async fn take_snapshot(cluster: &Cluster, member: usize, values: usize) {
+    cluster.client(member).defragment(pb::DefragmentRequest {}).await.unwrap();
+    eventually("a snapshot", async || {
+        let named = metric(cluster, member, "raft_snapshot_blob_bytes ").await;
+        if named >= values * VALUE_BYTES { Ok(()) } else { Err(named) }
+    })
+    .await;
+}
+
+async fn has_values(cluster: &Cluster, member: usize, round: impl Fn(usize) -> usize) {
+    let found =
+        eventually("a read", async || cluster.client(member).read_all("k", false).await).await;
+    assert_eq!(found.kvs.len(), KEYS);
+    for kv in found.kvs {
+        let key = String::from_utf8_lossy(&kv.key[1..]).parse().unwrap();
+        assert!(kv.value == value(key, round(key)), "k{key}");
+    }
+}
+
+fn has_blob_files(cluster: &Cluster, member: usize) -> bool {
+    let mut files = fs::read_dir(cluster.data_dir(member).join("snapshots")).unwrap();
+    files.any(|file| file.unwrap().path().extension().is_some_and(|it| it == "blobs"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_returns_fetches_only_the_values_that_it_has_missed() {
+    let mut cluster = filled(3).await;
+    cluster.kill(2).await;
+    for key in (0..KEYS).step_by(5) {
+        eventually("a write", async || {
+            cluster.client(0).write(&format!("k{key}"), &value(key, 1)).await
+        })
+        .await;
+    }
+    let round = |key: usize| usize::from(key.is_multiple_of(5));
+    for member in 0..2 {
+        has_values(&cluster, member, round).await;
+        take_snapshot(&cluster, member, KEYS + 10).await;
+    }
+    // A new leader keeps no entries for the member, and a start reads the values from their files.
+    cluster.kill_all().await;
+    (0..3).for_each(|member| cluster.launch(member));
+    has_values(&cluster, 2, round).await;
+    let fetched =
+        metric(&cluster, 2, r#"raft_snapshot_chunk_bytes_total{direction="fetched"}"#).await;
+    assert!((10 * VALUE_BYTES..30 * VALUE_BYTES).contains(&fetched), "{fetched}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_and_a_recovered_member_have_the_values() {
+    let mut cluster = filled(2).await;
+    let mut other = Cluster::prepare(Settings { members: 1, ..Settings::default() });
+    let file = other.dir().join("backup").display().to_string();
+    fs::write(&file, cluster.client(0).backup().await.unwrap()).unwrap();
+    let restored = run(&[vec!["restore".to_owned(), file], other.arguments(0)].concat(), &[]).await;
+    assert!(restored.status.success() && !has_blob_files(&other, 0), "{restored:?}");
+    other.launch(0);
+    has_values(&other, 0, |_| 0).await;
+
+    cluster.kill_all().await;
+    let old = cluster.data_dir(0);
+    recover_member(&mut cluster, 0, &[]).await;
+    fs::remove_dir_all(old).unwrap();
+    cluster.launch(0);
+    has_values(&cluster, 0, |_| 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_member_without_the_flag_removes_its_files_of_values() {
+    let mut cluster = filled(1).await;
+    assert!(has_blob_files(&cluster, 0));
+    cluster.kill(0).await;
+    cluster.set_flags(0, &[]);
+    cluster.launch(0);
+    cluster.log(0).wait_for(0, "no incremental snapshot is left").await;
+    assert!(!has_blob_files(&cluster, 0));
+    cluster.kill(0).await;
+    cluster.launch(0);
+    has_values(&cluster, 0, |_| 0).await;
+}
