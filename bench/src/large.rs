@@ -74,6 +74,7 @@ impl Large {
         }
         let (machine, mut conditions) = conditions.json(&Peers::default());
         conditions["percent"] = json!(self.percent);
+        conditions["flags"] = json!(self.setup.flag);
         Ok(Report { rows, machine, conditions, time_line: None })
     }
 

@@ -11,6 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
@@ -46,10 +47,16 @@ pub(crate) struct Setup {
     /// A directory with the programs of this project to measure, instead of building them.
     #[arg(long)]
     programs: Option<PathBuf>,
+    /// A flag for the measured raftd, such as --incremental-snapshots, but not for its peer.
+    #[arg(long, allow_hyphen_values = true)]
+    pub(crate) flag: Vec<String>,
     /// Where members keep their data, below a directory that is removed at the end.
     #[arg(long, default_value = DIRECTORY)]
     pub(crate) dir: PathBuf,
 }
+
+/// The values of `--flag`. A process runs one benchmark, whose members start in many places.
+static OWN_FLAGS: OnceLock<Vec<String>> = OnceLock::new();
 
 impl Setup {
     /// Returns the path of a program of this project, and builds it unless `--programs` is given.
@@ -61,6 +68,7 @@ impl Setup {
     }
 
     pub(crate) fn raftd(&self) -> Result<PathBuf, BenchError> {
+        OWN_FLAGS.get_or_init(|| self.flag.clone());
         self.program("raftd", "raftd")
     }
 
@@ -181,6 +189,9 @@ impl Members {
             // A fast store writes a lot of history between compactions, so the quota is large.
             member.flags =
                 vec!["--quota-backend-bytes=68719476736".into(), "--log-level=error".into()];
+            member
+                .flags
+                .extend(OWN_FLAGS.get().filter(|_| name == "raftd").into_iter().flatten().cloned());
             member
         };
         let processes = Cluster::new("raft-bench", (0..count).map(member).collect());
