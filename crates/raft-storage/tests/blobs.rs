@@ -18,7 +18,7 @@ use crate::support::blobs::{
 };
 
 /// What a value takes in its file, with its entry in the table.
-const STORED_BYTES: u64 = VALUE_BYTES + 24;
+const STORED_BYTES: u64 = VALUE_BYTES + 28;
 
 const ALL: usize = usize::MAX;
 

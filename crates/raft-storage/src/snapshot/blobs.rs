@@ -3,7 +3,8 @@
 //! * Each group has its own files. A file never changes, and its table says what it holds, so there
 //!   is no list of files: a start reads the tables. Of two copies of a blob, the later one counts.
 //! * A blob counts as stored only once its file and the name of that are durable.
-//! * Every read is compared with the id, so the file of another past cannot give a wrong value.
+//! * A blob is compared with its id when it is written, and with the checksum that it had then
+//!   whenever it is read. So the file of another past cannot give a wrong value.
 //! * A blob that fails a read is *suspect*: the next build or fetch that needs it writes it again.
 //!   It is kept until then, because the failure may pass.
 
@@ -24,10 +25,11 @@ use raft_core::{BlobId, GroupId, SnapshotError};
 
 pub(super) use self::fetch::BlobFetch;
 pub(super) use self::file::BlobWriter;
+use self::file::Row;
 pub use self::id::{blob_id, read_blob};
 pub(super) use self::list::{BlobList, ListEncoder, ListMeta};
 use self::sweep::LastFetch;
-use super::files::failed;
+use super::files::{checksum, failed};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::file::read_exact;
 
@@ -71,6 +73,7 @@ type Places = std::collections::HashMap<BlobId, Place, RandomState>;
 struct Place {
     file: u64,
     offset: u32,
+    checksum: u32,
     is_suspect: bool,
     /// Set while a sweep looks for garbage.
     is_listed: bool,
@@ -106,21 +109,20 @@ impl Blobs {
         self.next_file.fetch_max(number.saturating_add(1), Ordering::Relaxed);
         self.with(group, |stock| stock.last_fetch = LastFetch::Unknown);
         let table = file::read_table(self.disk.as_ref(), path);
-        let (ids, bytes) = table.as_ref().map_or((&[][..], 0), |(ids, bytes)| (ids, *bytes));
-        self.add_file(group, number, ids, bytes);
+        let (rows, bytes) = table.as_ref().map_or((&[][..], 0), |(rows, bytes)| (rows, *bytes));
+        self.add_file(group, number, rows, bytes);
         table.map(drop)
     }
 
     /// Records a durable file.
-    fn add_file(&self, group: GroupId, file: u64, ids: &[BlobId], bytes: u64) {
+    fn add_file(&self, group: GroupId, file: u64, rows: &[Row], bytes: u64) {
         self.stored_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.with(group, |stock| {
             stock.files.insert(file, bytes);
             let mut offset = 0;
-            for id in ids {
-                stock
-                    .places
-                    .insert(*id, Place { file, offset, is_suspect: false, is_listed: false });
+            for &Row { id, checksum } in rows {
+                let place = Place { file, offset, checksum, is_suspect: false, is_listed: false };
+                stock.places.insert(id, place);
                 offset += u32::try_from(id.size()).expect("a blob is small");
             }
         });
@@ -287,10 +289,11 @@ impl BlobReader {
     fn read_at(
         &mut self,
         blobs: &Blobs,
-        Place { file: number, offset, .. }: Place,
+        place: Place,
         id: BlobId,
         bytes: &mut [u8],
     ) -> Result<(), SnapshotError> {
+        let Place { file: number, offset, .. } = place;
         let path = || blobs.path(self.group, number);
         let file = if let Some((_, file)) = self.open.take().filter(|open| open.0 == number) {
             file
@@ -308,7 +311,7 @@ impl BlobReader {
         };
         let read = read_exact(file.as_ref(), bytes, offset.into());
         read.map_err(|error| failed("read", &path(), &error))?;
-        if blob_id(bytes) != id {
+        if checksum(bytes).get() != place.checksum {
             let text = format!("{} at {offset}: the blob {id} is damaged", path().display());
             return Err(SnapshotError::Malformed(text));
         }

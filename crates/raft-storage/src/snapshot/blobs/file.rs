@@ -1,4 +1,4 @@
-//! A file of blobs: the blobs back to back, then a table of their ids. It is written as a draft,
+//! A file of blobs: the blobs back to back, then a table of ids and checksums. It is written as a draft,
 //! synced and renamed. `docs/internals/SNAPSHOT_FORMAT.md` describes it.
 
 use std::collections::BTreeSet;
@@ -20,6 +20,15 @@ const MAGIC: &[u8; 4] = b"RBF1";
 /// The number of blobs, the magic and the checksum of the table.
 pub(super) const FOOTER_BYTES: usize = 12;
 
+pub(super) const ROW_BYTES: usize = BlobId::ENCODED_BYTES + 4;
+
+/// A blob in the table. Reads use the checksum, because the hash takes ten times as long.
+#[derive(Clone, Copy)]
+pub(super) struct Row {
+    pub(super) id: BlobId,
+    pub(super) checksum: u32,
+}
+
 /// Blobs are collected up to this size for one write.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -35,11 +44,8 @@ pub(super) fn parse_name(path: &Path) -> Option<(GroupId, u64)> {
     Some((GroupId::new(group?), number?)).filter(|it| name(it.0, it.1) == whole)
 }
 
-/// Reads the ids of the blobs in a file, in their order, and the length of the file.
-pub(super) fn read_table(
-    disk: &dyn Disk,
-    path: &Path,
-) -> Result<(Vec<BlobId>, u64), SnapshotError> {
+/// Reads the table of a file, and the length of the file.
+pub(super) fn read_table(disk: &dyn Disk, path: &Path) -> Result<(Vec<Row>, u64), SnapshotError> {
     let file = disk.open(path, OpenMode::Read).map_err(|error| failed("open", path, &error))?;
     let len = file.bytes().map_err(|error| failed("measure", path, &error))?;
     let damaged = || SnapshotError::Malformed(format!("{}: its table is damaged", path.display()));
@@ -51,21 +57,28 @@ pub(super) fn read_table(
         Ok::<_, SnapshotError>(end)
     };
     let count = u32::from_le_bytes(*read_end(FOOTER_BYTES)?.first_chunk().expect("it was read"));
-    let ids_bytes = (count as usize).saturating_mul(BlobId::ENCODED_BYTES);
-    let table = read_end(ids_bytes.saturating_add(FOOTER_BYTES))?;
-    let ids: Vec<_> =
-        table[..ids_bytes].as_chunks().0.iter().map(|id| BlobId::from_bytes(*id)).collect();
-    let content: u64 = ids.iter().map(|id| id.size() as u64).sum();
-    let is_intact = table == encode_table(&ids)
+    let rows_bytes = (count as usize).saturating_mul(ROW_BYTES);
+    let table = read_end(rows_bytes.saturating_add(FOOTER_BYTES))?;
+    let row = |&[id @ .., a, b, c, d]: &[u8; ROW_BYTES]| Row {
+        id: BlobId::from_bytes(id),
+        checksum: u32::from_le_bytes([a, b, c, d]),
+    };
+    let rows: Vec<_> = table[..rows_bytes].as_chunks().0.iter().map(row).collect();
+    let content: u64 = rows.iter().map(|row| row.id.size() as u64).sum();
+    let is_intact = table == encode_table(&rows)
         && content + table.len() as u64 == len
         && u32::try_from(len).is_ok()
-        && ids.iter().copied().all(is_valid);
-    if is_intact { Ok((ids, len)) } else { Err(damaged()) }
+        && rows.iter().all(|row| is_valid(row.id));
+    if is_intact { Ok((rows, len)) } else { Err(damaged()) }
 }
 
-fn encode_table(ids: &[BlobId]) -> Vec<u8> {
-    let mut table: Vec<u8> = ids.iter().flat_map(|id| id.to_bytes()).collect();
-    table.extend(u32::try_from(ids.len()).expect("a file is small").to_le_bytes());
+fn encode_table(rows: &[Row]) -> Vec<u8> {
+    let mut table = Vec::with_capacity(rows.len() * ROW_BYTES + FOOTER_BYTES);
+    for row in rows {
+        table.extend(row.id.to_bytes());
+        table.extend(row.checksum.to_le_bytes());
+    }
+    table.extend(u32::try_from(rows.len()).expect("a file is small").to_le_bytes());
     table.extend(MAGIC);
     table.extend(checksum(&table).get().to_le_bytes());
     table
@@ -84,8 +97,8 @@ struct Draft {
     number: u64,
     path: PathBuf,
     file: Box<dyn DiskFile>,
-    ids: Vec<BlobId>,
-    sorted_ids: BTreeSet<BlobId>,
+    rows: Vec<Row>,
+    ids: BTreeSet<BlobId>,
     written: u64,
     buffer: Vec<u8>,
     periodic_sync: PeriodicSync,
@@ -100,7 +113,7 @@ impl BlobWriter {
     /// Whether a blob is stored, or will be once the open file is closed.
     pub(in crate::snapshot) fn has(&self, id: BlobId) -> bool {
         self.blobs.has(self.group, id)
-            || self.draft.as_ref().is_some_and(|draft| draft.sorted_ids.contains(&id))
+            || self.draft.as_ref().is_some_and(|draft| draft.ids.contains(&id))
     }
 
     pub(in crate::snapshot) const fn is_open(&self) -> bool {
@@ -113,15 +126,15 @@ impl BlobWriter {
         bytes.is_some_and(|bytes| bytes >= self.blobs.file_bytes())
     }
 
-    /// Adds a blob whose bytes the caller has compared with its id.
+    /// Adds a blob whose bytes the caller has verified.
     pub(in crate::snapshot) fn push(
         &mut self,
         id: BlobId,
         bytes: &[u8],
     ) -> Result<(), SnapshotError> {
         let mut draft = self.draft.take().map_or_else(|| self.create(), Ok)?;
-        draft.ids.push(id);
-        draft.sorted_ids.insert(id);
+        draft.rows.push(Row { id, checksum: checksum(bytes).get() });
+        draft.ids.insert(id);
         draft.buffer.extend_from_slice(bytes);
         if draft.buffer.len() >= BUFFER_BYTES {
             draft.flush()?;
@@ -136,25 +149,14 @@ impl BlobWriter {
         let disk = Arc::clone(&self.blobs.disk);
         let file = disk.open(&path, OpenMode::Create);
         let file = file.map_err(|error| failed("create", &path, &error))?;
-        let (ids, sorted_ids, written, buffer, periodic_sync, is_closed) = Default::default();
-        Ok(Draft {
-            disk,
-            number,
-            path,
-            file,
-            ids,
-            sorted_ids,
-            written,
-            buffer,
-            periodic_sync,
-            is_closed,
-        })
+        let (rows, ids, written, buffer, periodic_sync, is_closed) = Default::default();
+        Ok(Draft { disk, number, path, file, rows, ids, written, buffer, periodic_sync, is_closed })
     }
 
     /// Makes the open file durable under its name. Only then do its blobs count as stored.
     pub(in crate::snapshot) fn close(&mut self) -> Result<(), SnapshotError> {
         let Some(mut draft) = self.draft.take() else { return Ok(()) };
-        draft.buffer.extend(encode_table(&draft.ids));
+        draft.buffer.extend(encode_table(&draft.rows));
         draft.flush()?;
         draft.file.sync_data().map_err(|error| failed("sync", &draft.path, &error))?;
         let (disk, directory) = (&self.blobs.disk, &self.blobs.directory);
@@ -163,7 +165,7 @@ impl BlobWriter {
         draft.path = path;
         disk.sync_directory(directory).map_err(|error| failed("sync", directory, &error))?;
         draft.is_closed = true;
-        self.blobs.add_file(self.group, draft.number, &draft.ids, draft.written);
+        self.blobs.add_file(self.group, draft.number, &draft.rows, draft.written);
         Ok(())
     }
 }

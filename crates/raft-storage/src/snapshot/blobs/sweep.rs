@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use raft_core::{GroupId, SnapshotError};
 
+use super::file::{FOOTER_BYTES, ROW_BYTES};
 use super::{BlobList, BlobReader, BlobWriter, Blobs, Stock};
 use crate::snapshot::files::failed;
 
@@ -41,7 +42,7 @@ struct Usage {
     live: u64,
 }
 
-/// The files to copy, in order: the emptiest, until all take at most 1.5 times what is live, and
+/// The files to copy, in order: the emptiest, until all take at most 1.4 times what is live, and
 /// the small ones if there are many.
 fn to_copy(mut files: Vec<Usage>, full_bytes: u64) -> Vec<Usage> {
     let share = |usage: &Usage| (u128::from(usage.live) << 32) / u128::from(usage.bytes.max(1));
@@ -51,7 +52,7 @@ fn to_copy(mut files: Vec<Usage>, full_bytes: u64) -> Vec<Usage> {
     let is_small = |usage: &Usage| usage.bytes < full_bytes / SMALL_FILES;
     let joins = files.iter().filter(|usage| is_small(usage)).count() as u64 >= SMALL_FILES;
     files.retain(|usage| {
-        let is_chosen = garbage > live / 2 || joins && is_small(usage);
+        let is_chosen = 5 * garbage > 2 * live || joins && is_small(usage);
         garbage -= if is_chosen { usage.bytes - usage.live } else { 0 };
         is_chosen
     });
@@ -72,7 +73,7 @@ impl Stock {
         self.places.retain(|id, place| {
             if place.is_listed {
                 let (bytes, is_suspect) = live.entry(place.file).or_default();
-                *bytes += (id.size() + raft_core::BlobId::ENCODED_BYTES) as u64;
+                *bytes += (id.size() + ROW_BYTES) as u64;
                 *is_suspect |= place.is_suspect;
             }
             std::mem::take(&mut place.is_listed)
@@ -80,7 +81,7 @@ impl Stock {
         let usage = |(file, bytes): (&u64, &u64)| match live.get(file) {
             None => Some(Usage { file: *file, bytes: *bytes, live: 0 }),
             Some((live, false)) => {
-                let live = live + super::file::FOOTER_BYTES as u64;
+                let live = live + FOOTER_BYTES as u64;
                 Some(Usage { file: *file, bytes: *bytes, live })
             }
             Some((_, true)) => None,
@@ -175,9 +176,9 @@ mod tests {
     }
 
     #[test]
-    fn the_emptiest_files_are_copied_until_garbage_is_a_third() {
-        assert_eq!(copied(&[(1500, 1000), (1500, 1000)]), [0; 0]);
-        assert_eq!(copied(&[(1500, 1000), (1500, 999)]), [1]);
+    fn the_emptiest_files_are_copied_until_garbage_is_two_fifths_of_the_rest() {
+        assert_eq!(copied(&[(1400, 1000), (1400, 1000)]), [0; 0]);
+        assert_eq!(copied(&[(1400, 1000), (1400, 999)]), [1]);
         assert_eq!(copied(&[(1600, 800), (1600, 100), (200, 190), (3200, 400)]), [1, 3, 0]);
     }
 
