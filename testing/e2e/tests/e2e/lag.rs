@@ -89,10 +89,11 @@ async fn status_and_console_show_how_far_a_member_is_with_a_snapshot_that_is_sen
         ["--snapshot-count=1", "--snapshot-catchup-entries=0", "--snapshot-send-rate=40000"];
     let flags = flags.map(str::to_owned).to_vec();
     let mut cluster = Cluster::start(Settings { flags, ..Settings::default() }).await;
-    let leader = cluster.leader().await;
-    let (away, port) = ((leader + 1) % 3, cluster.ports().client(leader));
-    cluster.kill(away).await;
-    misses_a_member(port).await;
+    // A new leader keeps no entries for a member that it has never heard.
+    cluster.kill_all().await;
+    (0..2).for_each(|member| cluster.launch(member));
+    let (away, leader) = (2, cluster.leader().await);
+    let port = cluster.ports().client(leader);
     cluster.client(leader).write("large", &"x".repeat(1_400_000)).await.unwrap();
     eventually("the leader has a snapshot of the value", || async move {
         let metrics = http(port, "GET", "/metrics").await.unwrap().body;
