@@ -486,7 +486,7 @@ impl Storage for FileStorage {
         // A crash may have come between the removal of a group and that of its snapshots. The only
         // group of a node is not removed, but it may be about to begin with a snapshot.
         for (group, _) in self.groups.iter().filter(|(_, log)| !log.replay.has_data()) {
-            if *group != GroupId::ZERO && !manager.list_of(*group).is_empty() {
+            if *group != GroupId::ZERO && manager.has_files_of(*group) {
                 manager.remove_group(*group)?;
             }
         }

@@ -89,6 +89,8 @@ struct State {
     fetched: BTreeMap<GroupId, SnapshotId>,
     /// Names of damaged snapshots, with the reason.
     damaged: BTreeMap<String, String>,
+    /// The blobs of snapshots that were found damaged, which stay while a log names them.
+    damaged_lists: BTreeMap<(GroupId, SnapshotId), Option<Arc<BlobList>>>,
     /// The progress of the last fetch of each group.
     incoming: BTreeMap<GroupId, Incoming>,
     stats: SnapshotStats,
@@ -337,8 +339,9 @@ impl SnapshotManager {
     /// [`remove_old`](Self::remove_old) where nothing waits for the disk.
     pub fn note_base(&self, group: GroupId, id: SnapshotId) {
         let mut state = self.state();
-        let State { published, named, built, fetched, .. } = &mut *state;
+        let State { published, named, built, fetched, damaged_lists, .. } = &mut *state;
         named.insert(group, id);
+        damaged_lists.retain(|key, _| key.0 != group || key.1 == id);
         let index = |id: SnapshotId| {
             published.get(&(group, id)).map(|held| held.manifest.last_included.index)
         };
@@ -351,30 +354,47 @@ impl SnapshotManager {
 
     /// Removes the obsolete snapshots of a group and their blobs, which takes long for large ones.
     pub fn remove_old(&self, group: GroupId) {
-        while self.remove_some_old(group) {}
+        while self.remove_some_old(group) == Ok(true) {}
     }
 
     /// Does a part of [`remove_old`](Self::remove_old). Returns whether there is more to do.
     #[doc(hidden)]
-    pub fn remove_some_old(&self, group: GroupId) -> bool {
+    pub fn remove_some_old(&self, group: GroupId) -> Result<bool, SnapshotError> {
         let names = self.names();
         self.prune(group, &names);
         self.sweep_blobs(group, true, &names)
     }
 
+    /// Makes the next [`remove_old`](Self::remove_old) leave only the blobs of the newest snapshot,
+    /// however much it has to copy.
+    #[doc(hidden)]
+    pub fn purge_blobs(&self, group: GroupId) {
+        self.blobs.purge(group);
+    }
+
+    /// Whether a group has snapshots or blobs.
+    pub(crate) fn has_files_of(&self, group: GroupId) -> bool {
+        !self.list_of(group).is_empty() || self.blobs.has_files(group)
+    }
+
     /// Frees the space of blobs that nothing lists. Returns whether there is more to do.
-    fn sweep_blobs(&self, group: GroupId, copies: bool, names: &MutexGuard<'_, Names>) -> bool {
-        // The snapshot of the log may be damaged. Its blobs stay, in case its files are restored.
+    fn sweep_blobs(
+        &self,
+        group: GroupId,
+        copies: bool,
+        names: &MutexGuard<'_, Names>,
+    ) -> Result<bool, SnapshotError> {
+        // The list of the log's snapshot may be unreadable, and its files may yet be restored.
         let state = self.state();
-        let is_listed = |id: &SnapshotId| state.published.contains_key(&(group, *id));
+        let is_listed = |id: &SnapshotId| {
+            state.published.contains_key(&(group, *id))
+                || state.damaged_lists.contains_key(&(group, *id))
+        };
         let are_lists_known =
             state.named.get(&group).is_none_or(is_listed) && !names.building.contains(&group);
         drop(state);
-        are_lists_known
-            && self.blobs.sweep(group, copies).unwrap_or_else(|error| {
-                self.state().note_blob_error(&error);
-                false
-            })
+        let swept = if are_lists_known { self.blobs.sweep(group, copies) } else { Ok(false) };
+        swept.inspect_err(|error| self.state().note_blob_error(error))
     }
 
     /// Deletes all snapshots of a group that does not run any more, also incomplete ones.
@@ -390,6 +410,7 @@ impl SnapshotManager {
         let is_own = |name: &str| begins.iter().any(|begin| name.starts_with(begin));
         let mut state = self.state();
         state.published.retain(|(of, _), _| *of != group);
+        state.damaged_lists.retain(|(of, _), _| *of != group);
         state.named.remove(&group);
         state.built.remove(&group);
         state.fetched.remove(&group);
@@ -494,12 +515,14 @@ impl SnapshotManager {
     /// cannot be removed now is removed later.
     fn prune(&self, group: GroupId, _: &MutexGuard<'_, Names>) {
         let mut metas = self.list_of(group);
-        let mut gone = Vec::new();
+        let (mut gone, is_purging) = (Vec::new(), self.blobs.is_purging(group));
         let mut state = self.state();
         let held = |meta: &SnapshotMeta| state.published.get(&(group, meta.id));
-        let is_costly = matches!(&metas[..], [.., older, newest]
-            if state.named.get(&group) == Some(&newest.id)
-                && held(older).zip(held(newest)).is_some_and(|it| it.0.is_costly_beside(it.1)));
+        let is_costly = metas.last_chunk().is_some_and(|[older, newest]| {
+            let both = held(older).zip(held(newest));
+            state.named.get(&group) == Some(&newest.id)
+                && both.is_some_and(|(older, newest)| is_purging || older.is_costly_beside(newest))
+        });
         metas.truncate(metas.len().saturating_sub(KEPT - usize::from(is_costly)));
         let needed =
             [&state.named, &state.built, &state.fetched].map(|ids| ids.get(&group).copied());
@@ -638,6 +661,11 @@ impl SnapshotManager {
             };
             if !is_needed {
                 self.remove(path)?;
+            } else if let Some((group, _)) =
+                file.strip_suffix(".part").and_then(|it| it.split_once('-'))
+                && let Ok(group) = u64::from_str_radix(group, 16)
+            {
+                self.blobs.continue_fetch(GroupId::new(group));
             }
         }
         Ok(())

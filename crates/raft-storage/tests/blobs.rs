@@ -6,16 +6,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::{
-    Blob, Chunk, ChunkSink as _, ChunkStore as _, SnapshotCursor, SnapshotError, SnapshotMeta,
-    SnapshotPart, SnapshotParts, SnapshotSource as _,
+    Blob, Chunk, ChunkSink as _, ChunkStore as _, GroupId, InMemoryStateMachine, SnapshotCursor,
+    SnapshotError, SnapshotMeta, SnapshotPart, SnapshotParts, SnapshotSource as _,
 };
 use raft_storage::disk::{Disk as _, MemoryDisk, OpenMode};
-use raft_storage::{SnapshotCompression, SnapshotManager, blob_id};
+use raft_storage::{
+    Alignment, SnapshotCompression, SnapshotManager, Storage as _, blob_id, bootstrap_group,
+};
 
-use crate::support::Random;
 use crate::support::blobs::{
     FILE_BYTES, GROUP, VALUE_BYTES, assert_holds, capture, fetch, record, state, value,
 };
+use crate::support::{self, Random};
 
 /// What a value takes in its file, with its entry in the table.
 const STORED_BYTES: u64 = VALUE_BYTES + 28;
@@ -235,7 +237,7 @@ fn a_build_reads_back_only_a_few_files() {
     record(&manager, 2, &values).unwrap();
     node.spoil(node.find(12).unwrap());
     let found =
-        [3, 4].map(|index| record(&manager, index, &values).map(|_| manager.stats().damaged));
+        [6, 7].map(|index| record(&manager, index, &values).map(|_| manager.stats().damaged));
     assert_eq!(found, [Ok(0), Ok(1)]);
 }
 
@@ -247,7 +249,7 @@ fn a_damaged_blob_is_never_served_and_a_start_names_what_is_missing() {
     let before = node.0.files();
     node.spoil(node.find(0).unwrap());
     let error = manager.chunk(GROUP, meta.id, 2).unwrap_err().to_string();
-    assert!(error.contains("0.0000000000000000.blobs at 0: the blob"), "{error}");
+    assert!(error.contains("0.0000000000000000.blobs at 0: the checksum"), "{error}");
     manager.remove_old(GROUP);
     assert_eq!((manager.list_of(GROUP).len(), node.stored_values()), (0, 8));
 
@@ -309,7 +311,9 @@ fn a_large_sweep_is_done_in_steps_and_passes_over_a_file_with_a_rotten_blob() {
     let rotten = node.find(100).unwrap();
     node.spoil(rotten.clone());
     manager.note_base(GROUP, meta.id);
-    assert!(manager.remove_some_old(GROUP) && (350..400).contains(&node.stored_values()));
+    assert!(
+        manager.remove_some_old(GROUP) == Ok(true) && (350..400).contains(&node.stored_values())
+    );
     (0..2).for_each(|_| manager.remove_old(GROUP));
     assert!(node.stored_values() <= 155 && node.blob_files().contains_key(&rotten.0));
     assert_holds(&manager, &record(&manager, 4, &values).unwrap(), &values);
@@ -359,4 +363,83 @@ fn a_deleted_group_leaves_no_blobs_although_a_fetch_is_under_way() {
     drop(receiver);
     assert_eq!((node.0.files().len(), to.stats().blob_file_bytes), (0, 0));
     assert_holds(&to, &record(&to, 2, &[1]).unwrap(), &[1]);
+}
+
+#[test]
+fn neither_new_files_nor_restarts_keep_the_scrub_from_an_old_file() {
+    for restarts in [false, true] {
+        let (node, cold) = (Node::default(), numbers(0..24));
+        let mut manager = node.start();
+        let values = |index: u64| [cold.clone(), numbers(100 * index..100 * index + 12)].concat();
+        (2..9).for_each(|index| drop(record(&manager, index, &values(index)).unwrap()));
+        node.spoil(node.find(17).unwrap());
+        for index in 9..25 {
+            if restarts {
+                manager = node.start();
+            }
+            record(&manager, index, &values(index)).unwrap();
+        }
+        assert_holds(&manager, &record(&manager, 25, &cold).unwrap(), &cold);
+    }
+}
+
+#[test]
+fn a_start_finishes_a_sweep_and_a_purge_leaves_no_deleted_value() {
+    let (node, kept) = (Node::default(), numbers(1..12));
+    record(&node.start(), 2, &numbers(0..24)).unwrap();
+    let meta = node.start().build(GROUP, &capture(3), &mut state(&numbers(0..12))).unwrap();
+    let manager = node.start();
+    manager.retain(GROUP, meta.id);
+    assert_eq!(node.stored_values(), 12);
+
+    let meta = record(&manager, 4, &kept).unwrap();
+    let intact = node.find(4);
+    assert!(node.find(0).is_some());
+    manager.purge_blobs(GROUP);
+    manager.remove_old(GROUP);
+    assert_eq!((node.find(0), node.find(4)), (None, intact));
+    assert_holds(&manager, &meta, &kept);
+    (5..8).for_each(|index| drop(record(&manager, index, &kept[1..]).unwrap()));
+    assert!(node.find(1).is_some(), "the purge has ended");
+}
+
+#[test]
+fn sweeps_go_on_beside_a_damaged_snapshot_of_the_log_unless_its_list_is_unknown() {
+    let node = Node::default();
+    let manager = node.start();
+    let meta = record(&manager, 2, &numbers(0..8)).unwrap();
+    node.spoil(node.find(0).unwrap());
+    manager.chunk(GROUP, meta.id, 2).unwrap_err();
+    for round in 1..5 {
+        let (from, offered) = peer(2 + round, &numbers(100 * round..100 * round + 20));
+        fetch((&from, &manager), &offered, 2 + 2).unwrap();
+    }
+    assert_eq!(node.stored_values(), 8 + 2 * 4);
+    record(&manager, 9, &[1000]).unwrap();
+    assert_eq!(node.stored_values(), 1);
+
+    let node = Node::default();
+    let meta = record(&node.start(), 2, &numbers(0..8)).unwrap();
+    node.0.remove(&node.find(0).unwrap().0).unwrap();
+    node.start().retain(GROUP, meta.id);
+    assert_eq!(node.stored_values(), 4);
+}
+
+#[test]
+fn a_start_removes_the_blobs_of_a_group_whose_deletion_a_crash_has_interrupted() {
+    let (node, group) = (Node::default(), GroupId::new(6));
+    let mut storage = support::open(&node.0, 1, support::small(Alignment::Page)).unwrap();
+    storage.initialize(support::identity(1)).unwrap();
+    let (manager, machine) = (storage.snapshots().unwrap(), InMemoryStateMachine::new());
+    let (_, write) = bootstrap_group(&manager, group, &support::membership(1), &machine).unwrap();
+    storage.persist(&[(group, write)]).unwrap();
+    manager.build(group, &capture(2), &mut state(&[1])).unwrap();
+    storage.remove_group(group).unwrap();
+    for path in node.0.files().keys().filter(|it| it.extension().is_some_and(|it| it == "manifest"))
+    {
+        node.0.remove(path).unwrap();
+    }
+    assert_eq!(node.stored_values(), 1);
+    storage.snapshots().unwrap();
+    assert_eq!(node.stored_values(), 0);
 }

@@ -2,6 +2,7 @@
 //! then cannot stop the snapshot thread, which all groups share.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
@@ -10,32 +11,40 @@ use raft_core::{Blob, SnapshotError, SnapshotPart, SnapshotSource};
 
 use crate::driver::pool::Pool;
 use crate::driver::snapshot_thread::GroupQueue;
+use crate::lock::Mutex;
 use crate::shared::input::{Input, panic_message};
 
+type Parts = Receiver<Result<Option<SnapshotPart>, SnapshotError>>;
+
 pub(crate) struct IsolatedSource {
-    chunks: Receiver<Result<Option<SnapshotPart>, SnapshotError>>,
-    pool: Pool,
-    /// The longest wait for a chunk.
-    patience: Duration,
-    /// Whether a chunk took longer, so that the source is still at work.
-    pub(crate) is_late: bool,
+    /// `None` once a part was late.
+    parts: Option<Parts>,
+    isolation: Arc<Isolation>,
 }
 
-impl IsolatedSource {
-    /// Begins to read `source`. If it panics, the group stops.
-    pub(crate) fn start(
-        mut source: Box<dyn SnapshotSource>,
-        group: GroupQueue,
-        pool: &Pool,
-        patience: Duration,
-    ) -> Self {
-        let (sender, chunks) = mpsc::sync_channel(1);
-        pool.run(move || {
+/// Runs the code of a source, and that of its blobs.
+struct Isolation {
+    group: GroupQueue,
+    pool: Pool,
+    /// The longest wait for a part or the bytes of a blob.
+    patience: Duration,
+    /// Where the one that took longer will arrive, because its code is still at work.
+    late: Mutex<Option<Parts>>,
+}
+
+impl Isolation {
+    /// Sends the results of `next` until one is the last. If it panics, the group stops.
+    fn start(
+        &self,
+        mut next: impl FnMut() -> Result<Option<SnapshotPart>, SnapshotError> + Send + 'static,
+    ) -> Parts {
+        let ((sender, parts), group) = (mpsc::sync_channel(1), self.group.clone());
+        self.pool.run(move || {
             let read = AssertUnwindSafe(move || {
                 loop {
-                    let chunk = source.next_part();
-                    let is_last = !matches!(chunk, Ok(Some(_)));
-                    if sender.send(chunk).is_err() || is_last {
+                    let part = next();
+                    let is_last = !matches!(part, Ok(Some(_)));
+                    if sender.send(part).is_err() || is_last {
                         return;
                     }
                 }
@@ -45,22 +54,49 @@ impl IsolatedSource {
                 group.inputs.push(Input::Panicked("apply", message));
             }
         });
-        Self { chunks, pool: pool.clone(), patience, is_late: false }
+        parts
     }
 
-    /// A blob that is read on the pool too.
-    fn isolate(&self, blob: Blob) -> Blob {
-        let (pool, patience) = (self.pool.clone(), self.patience);
-        Blob::new(blob.id(), blob.since(), move || {
-            let (sender, read) = mpsc::sync_channel(1);
-            pool.run(move || drop(catch_unwind(AssertUnwindSafe(|| sender.send(blob.read())))));
-            read.recv_timeout(patience).unwrap_or_else(|error| Err(no_data(error, patience)))
+    fn receive(&self, parts: &mut Option<Parts>) -> Result<Option<SnapshotPart>, SnapshotError> {
+        let received = parts.as_ref().map(|parts| parts.recv_timeout(self.patience));
+        received.unwrap_or(Err(RecvTimeoutError::Disconnected)).unwrap_or_else(|error| {
+            Err(SnapshotError::Io(if error == RecvTimeoutError::Timeout {
+                *self.late.lock() = parts.take();
+                format!("the state machine gave no data for {:?}", self.patience)
+            } else {
+                "the state machine panicked".to_owned()
+            }))
         })
     }
 
-    /// Waits for the chunk that was late, which may take for ever.
+    fn read(&self, blob: Blob) -> Result<Bytes, SnapshotError> {
+        let mut blob = Some(blob);
+        let read = move || blob.take().map(|it| it.read().map(SnapshotPart::Bytes)).transpose();
+        self.receive(&mut Some(self.start(read)))?.ok_or(SnapshotError::Gone)?.read()
+    }
+}
+
+impl IsolatedSource {
+    /// Begins to read `source`.
+    pub(crate) fn start(
+        mut source: Box<dyn SnapshotSource>,
+        group: GroupQueue,
+        pool: &Pool,
+        patience: Duration,
+    ) -> Self {
+        let isolation = Isolation { group, pool: pool.clone(), patience, late: Mutex::new(None) };
+        let parts = Some(isolation.start(move || source.next_part()));
+        Self { parts, isolation: Arc::new(isolation) }
+    }
+
+    pub(crate) fn is_late(&self) -> bool {
+        self.isolation.late.lock().is_some()
+    }
+
+    /// Waits for what was late, which may take for ever.
     pub(crate) fn wait(self) {
-        drop(self.chunks.recv());
+        let late = self.isolation.late.lock().take();
+        drop(late.map(|late| late.recv()));
     }
 }
 
@@ -70,20 +106,12 @@ impl SnapshotSource for IsolatedSource {
     }
 
     fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
-        let part = self.chunks.recv_timeout(self.patience).unwrap_or_else(|error| {
-            self.is_late = error == RecvTimeoutError::Timeout;
-            Err(no_data(error, self.patience))
-        })?;
-        Ok(match part {
-            Some(SnapshotPart::Blob(blob)) => Some(SnapshotPart::Blob(self.isolate(blob))),
-            Some(SnapshotPart::Bytes(_)) | None => part,
-        })
+        Ok(self.isolation.receive(&mut self.parts)?.map(|part| match part {
+            SnapshotPart::Bytes(_) => part,
+            SnapshotPart::Blob(blob) => {
+                let isolation = Arc::clone(&self.isolation);
+                SnapshotPart::Blob(Blob::new(blob.id(), blob.since(), move || isolation.read(blob)))
+            }
+        }))
     }
-}
-
-fn no_data(error: RecvTimeoutError, patience: Duration) -> SnapshotError {
-    SnapshotError::Io(match error {
-        RecvTimeoutError::Timeout => format!("the state machine gave no data for {patience:?}"),
-        RecvTimeoutError::Disconnected => "the state machine panicked".to_owned(),
-    })
 }

@@ -219,8 +219,10 @@ impl Worker {
 
     /// Frees space in steps, between which the other jobs get their turn.
     fn remove_old(&self, group: GroupId) {
-        if self.manager.remove_some_old(group) {
-            self.jobs.submit(Job::RemoveOld(group));
+        match self.manager.remove_some_old(group) {
+            Ok(true) => self.jobs.submit(Job::RemoveOld(group)),
+            Ok(false) => {}
+            Err(error) => tracing::warn!(%error, "cannot free old blobs before the next snapshot"),
         }
     }
 
@@ -248,7 +250,7 @@ impl Worker {
             let patience = patience.unwrap_or_else(|| PATIENCE_MAX.min(*at_first));
             let mut source = IsolatedSource::start(source, to.clone(), pool, patience);
             let built = write(&mut source);
-            if source.is_late {
+            if source.is_late() {
                 tracing::error!(
                     ?patience,
                     "cannot take a snapshot: the state machine gives no data"

@@ -530,6 +530,14 @@ impl Raft {
         self.node.inputs.push(Input::Compact);
     }
 
+    /// Removes all [blobs](crate::application::Blob) from the disk that the newest snapshot does
+    /// not name, in the background. Otherwise a deleted one may stay in a file for long. It may
+    /// copy all others.
+    pub fn purge_blobs(&self) {
+        self.node.metrics.snapshots.purge_blobs(self.group());
+        self.node.inputs.push(Input::RemoveOld);
+    }
+
     /// The copies that this node keeps for a day of what it has discarded of this group, such as a
     /// database of another history. It blocks.
     ///

@@ -56,6 +56,8 @@ pub(crate) enum Input {
     Snapshot(SnapshotAnswer),
     /// Asks the group to take a snapshot and to drop as much of its log as possible.
     Compact,
+    /// Asks the group to free what its newest snapshot does not need.
+    RemoveOld,
     /// The group did not compact, so its entries were moved to the end of the shared log.
     Moved {
         is_large: bool,

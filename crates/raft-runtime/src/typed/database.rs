@@ -250,13 +250,23 @@ struct Export<D: Database> {
     _user: Sender<()>,
 }
 
-impl<D: Database> SnapshotSource for Export<D> {
-    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+impl<D: Database> Export<D> {
+    fn source(&mut self) -> Result<&mut dyn SnapshotSource, SnapshotError> {
         if let Some(view) = self.view.take() {
             // The node reports this kind of error as a trouble.
             let refusal = |it: FatalError| format!("the export has failed: {}", it.reason());
             self.source = D::export(view).map_err(|it| SnapshotError::Malformed(refusal(it)))?;
         }
-        self.source.next_chunk()
+        Ok(&mut *self.source)
+    }
+}
+
+impl<D: Database> SnapshotSource for Export<D> {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        self.source()?.next_chunk()
+    }
+
+    fn next_part(&mut self) -> Result<Option<raft_core::SnapshotPart>, SnapshotError> {
+        self.source()?.next_part()
     }
 }

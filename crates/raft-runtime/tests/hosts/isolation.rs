@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, RwLock};
 
+use raft_runtime::application::{Blob, SnapshotPart, SnapshotParts, blob_id};
 use raft_runtime::remote::{Client, Listener, Queries};
 use raft_runtime::{
     Bytes, EntryId, FatalError, GroupState, Halted, SnapshotError, SnapshotSource, StartError,
@@ -16,6 +17,8 @@ enum Fault {
     HangsInApply,
     HangsInSnapshot,
     PanicsInSnapshot,
+    HangsInBlob,
+    PanicsInBlob,
 }
 
 /// It hangs for as long as the test holds the lock.
@@ -33,7 +36,16 @@ impl StateMachine for Faulty {
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
-        Ok(Box::new(self.clone()))
+        let fault = match self.0 {
+            Fault::HangsInBlob => Fault::HangsInSnapshot,
+            Fault::PanicsInBlob => Fault::PanicsInSnapshot,
+            Fault::HangsInApply | Fault::HangsInSnapshot | Fault::PanicsInSnapshot => {
+                return Ok(Box::new(self.clone()));
+            }
+        };
+        let mut inner = Self(fault, Arc::clone(&self.1));
+        let blob = Blob::new(blob_id(b"b"), 0, move || inner.next_chunk().map(|_| "b".into()));
+        Ok(Box::new(SnapshotParts::new(std::iter::once(Ok(SnapshotPart::Blob(blob))))))
     }
 
     fn restore(&mut self, _: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
@@ -157,7 +169,14 @@ async fn more_hanging_groups_than_threads_stop_no_other_and_not_the_host() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_panics_stops_its_own_group_only() {
-    let cluster = Cluster::with_faulty(1, Fault::PanicsInSnapshot, &Hang::new()).await;
+    tokio::join!(
+        panic_stops_one_group(Fault::PanicsInSnapshot),
+        panic_stops_one_group(Fault::PanicsInBlob)
+    );
+}
+
+async fn panic_stops_one_group(fault: Fault) {
+    let cluster = Cluster::with_faulty(1, fault, &Hang::new()).await;
     let group = cluster[1].raft(GroupId::new(2)).unwrap();
     until(async || group.propose("x").await.ok()).await;
     group.snapshot().await.unwrap_err();
@@ -170,8 +189,12 @@ async fn a_snapshot_that_panics_stops_its_own_group_only() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_hangs_holds_up_the_others_only_for_a_while() {
+    tokio::join!(hang_passes(Fault::HangsInSnapshot), hang_passes(Fault::HangsInBlob));
+}
+
+async fn hang_passes(fault: Fault) {
     let hang = Hang::new();
-    let cluster = Cluster::with_faulty(1, Fault::HangsInSnapshot, &hang).await;
+    let cluster = Cluster::with_faulty(1, fault, &hang).await;
     let group = cluster[1].raft(GroupId::new(2)).unwrap();
     until(async || group.propose("x").await.ok()).await;
     group.compact_log();

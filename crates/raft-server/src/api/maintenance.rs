@@ -94,9 +94,14 @@ impl Maintenance for Api {
         _: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         // The store frees memory by itself. The disk is freed by the next snapshot, for which only
-        // a full disk cannot wait. An incremental one costs little.
-        if !self.0.raft.metrics().has_disk_room() || self.0.config.has_incremental_snapshots {
-            self.0.raft.compact_log();
+        // a full disk cannot wait. Deleted values could stay in their files for ever.
+        let raft = self.0.raft.clone();
+        if !raft.metrics().has_disk_room() {
+            raft.compact_log();
+        }
+        if self.0.config.has_incremental_snapshots {
+            // The runtime logs why a snapshot has failed.
+            tokio::spawn(async move { raft.snapshot().await.map(|_| raft.purge_blobs()) });
         }
         // The answer of etcd has no header.
         Ok(Response::new(pb::DefragmentResponse { header: None }))

@@ -1,5 +1,5 @@
 //! Decides whether the snapshots of this member are incremental, and takes one early if that frees
-//! files of values: after a large compaction, and on the way back to whole snapshots.
+//! files of values or replaces a damaged one.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,6 +28,8 @@ fn is_incremental(has_flag: bool, can_all_read: Option<bool>, was_incremental: b
 #[derive(Clone, Copy, Debug)]
 struct Sizes {
     store: u64,
+    /// The store when its newest snapshot was first seen.
+    store_before: u64,
     /// The values that the newest snapshot names.
     named: u64,
     /// All files of values.
@@ -35,10 +37,11 @@ struct Sizes {
 }
 
 impl Sizes {
-    const fn needs_snapshot(self, is_incremental: bool) -> bool {
-        let freed = self.named.saturating_sub(self.store);
+    fn needs_snapshot(self, is_incremental: bool) -> bool {
+        let before = self.named.max(self.store_before);
+        let freed = before.saturating_sub(self.store);
         if is_incremental {
-            freed >= FREED_BYTES_MIN && freed >= self.named / 4
+            freed.min(self.named) >= FREED_BYTES_MIN && freed >= before / 4
         } else {
             self.files > 0
         }
@@ -57,6 +60,8 @@ pub(crate) fn choose_format(member: &Member, can_all_read: Option<bool>) -> bool
 /// Runs for as long as the member does.
 pub(crate) async fn follow(member: Arc<Member>) {
     let (mut logged, mut has_had_files, mut not_before) = (None, false, Instant::now());
+    // Damage that the start has found is not in the snapshot that peers are offered.
+    let (mut damaged, mut before) = (member.raft.metrics().snapshots().damaged, (None, 0));
     loop {
         let has_flag = member.config.has_incremental_snapshots;
         let can_all_read = if has_flag { member.raft.can_all_read_blobs().await } else { None };
@@ -73,28 +78,39 @@ pub(crate) async fn follow(member: Arc<Member>) {
         if std::mem::replace(&mut has_had_files, files > 0) && files == 0 && !is_incremental {
             tracing::info!("no incremental snapshot is left in the data directory");
         }
-        let sizes = Sizes { store: member.store.bytes(), named, files };
+        let (newest, store) = (stats.newest.map(|it| it.last_included), member.store.bytes());
+        if before.0 != newest {
+            before = (newest, store);
+        }
+        let sizes = Sizes { store, store_before: before.1, named, files };
         // A member that catches up needs the files that it has fetched.
-        if sizes.needs_snapshot(is_incremental)
+        if (sizes.needs_snapshot(is_incremental) || stats.damaged > damaged)
             && Instant::now() >= not_before
             && member.raft.catch_up_progress().is_none()
             && take_snapshot(&member).await
         {
-            not_before = Instant::now() + PAUSE;
+            (not_before, damaged) = (Instant::now() + PAUSE, stats.damaged);
         }
         sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Returns `false` if the member did not get as far as to try, because it has no quorum.
+/// Returns `false` if the member did not get as far as to try.
 async fn take_snapshot(member: &Member) -> bool {
     // A snapshot needs an entry after the last one. This one clears a flag that is never set.
     let nothing = ClusterFlag::Downgrade { version: String::new() };
     let has_entry = member.clear_flag(&nothing).await.is_ok();
-    if has_entry && let Err(error) = member.raft.snapshot().await {
-        tracing::warn!(%error, "cannot take the snapshot that would free files of values");
+    // Without it, entries from before may do. The quorum can depend on a member that is unable to
+    // use the last snapshot.
+    let covered = member.raft.metrics().snapshots().newest.map(|it| it.last_included.index);
+    let is_ahead = Some(member.raft.applied_index()) > covered;
+    if !has_entry && (!is_ahead || member.raft.catch_up_progress().is_some()) {
+        return false;
     }
-    has_entry
+    if let Err(error) = member.raft.snapshot().await {
+        tracing::warn!(%error, "cannot take an early snapshot");
+    }
+    true
 }
 
 #[cfg(test)]
@@ -115,10 +131,17 @@ mod tests {
     fn a_snapshot_comes_early_if_it_frees_a_quarter_or_ends_the_format() {
         let needs = |store: u64, named: u64, is_incremental| {
             let (store, named) = (store << 20, named << 20);
-            Sizes { store, named, files: named }.needs_snapshot(is_incremental)
+            Sizes { store, store_before: 0, named, files: named }.needs_snapshot(is_incremental)
         };
         assert_eq!([needs(750, 1000, true), needs(751, 1000, true)], [true, false]);
         assert_eq!([needs(0, 16, true), needs(0, 15, true)], [true, false]);
+        let mixed = |named: u64| Sizes {
+            store: 38 << 20,
+            store_before: 78 << 20,
+            named: named << 20,
+            files: 0,
+        };
+        assert_eq!([40, 15].map(|named| mixed(named).needs_snapshot(true)), [true, false]);
         assert_eq!([needs(9, 1, false), needs(9, 0, false)], [true, false]);
     }
 }

@@ -7,7 +7,7 @@ use raft_sim::choice::Choices;
 use raft_sim::disk::{CallFault, Crash, DiskProfile, SimDisk};
 use raft_storage::SnapshotManager;
 
-use super::blob_states::{FILE_BYTES, GROUP, assert_holds, fetch, record};
+use super::blob_states::{FILE_BYTES, GROUP, assert_holds, capture, fetch, record, state};
 use super::checker::{lose_all_pending, moments};
 use super::enumerate::{Effort, each_outcome};
 
@@ -122,4 +122,32 @@ fn a_disk_that_the_fetch_of_an_earlier_process_has_filled_is_freed_for_the_next(
     assert!(fetch((&peer, &manager), &meta, usize::MAX).is_err());
     fetch((&peer, &manager), &meta, usize::MAX).unwrap();
     assert_holds(&manager, &meta, &values);
+}
+
+#[test]
+fn a_sweep_on_a_tight_disk_frees_one_file_after_the_other() {
+    let disk = SimDisk::new(DiskProfile::default(), Choices::random(1));
+    let (manager, halved) = (start(&disk), [0, 1, 4, 5, 8, 9, 12, 13, 16, 17]);
+    record(&manager, 2, &(0..20).collect::<Vec<_>>()).unwrap();
+    // The reader keeps the garbage until the disk is tight.
+    let reader = manager.open_source(GROUP, manager.list_of(GROUP)[0].id).unwrap();
+    let meta = record(&manager, 3, &halved).unwrap();
+    drop(reader);
+    // The data of the first snapshot frees enough for half a file of blobs, but not for a full one.
+    let before = manager.stats().blob_file_bytes;
+    disk.set_room(Some(0));
+    assert_eq!(manager.remove_some_old(GROUP), Ok(false));
+    assert!(manager.stats().blob_file_bytes < before * 3 / 4);
+    assert_holds(&manager, &meta, &halved);
+}
+
+#[test]
+fn a_limit_of_open_files_does_not_make_a_build_write_its_blobs_again() {
+    for after in 0..12 {
+        let (disk, manager) = node();
+        let before = manager.stats().blob_file_bytes;
+        disk.fail(CallFault::Open, after);
+        _ = manager.build(GROUP, &capture(3), &mut state(STATES[0]));
+        assert_eq!(manager.stats().blob_file_bytes, before, "{after}");
+    }
 }

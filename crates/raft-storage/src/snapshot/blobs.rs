@@ -12,11 +12,11 @@ mod fetch;
 mod file;
 mod id;
 mod list;
+mod read;
 mod sweep;
 
 use std::collections::BTreeMap;
 use std::hash::RandomState;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -28,16 +28,12 @@ pub(super) use self::file::BlobWriter;
 use self::file::Row;
 pub use self::id::{blob_id, read_blob};
 pub(super) use self::list::{BlobList, ListEncoder, ListMeta};
+pub(super) use self::read::BlobReader;
 use self::sweep::LastFetch;
-use super::files::{checksum, failed};
-use crate::disk::{Disk, DiskFile, OpenMode};
-use crate::file::read_exact;
+use crate::disk::Disk;
 
 /// A file is closed at this size.
 const FILE_BYTES: u64 = 64 << 20;
-
-/// Each build reads as much as this many full files, to find rot while the state has the bytes.
-const SCRUBBED_FILES: u64 = 2;
 
 /// The blobs of all groups. Blocking.
 pub(super) struct Blobs {
@@ -59,8 +55,10 @@ struct Stock {
     /// The lists of snapshots and fetches. Each keeps its blobs for as long as it exists.
     pins: Vec<Weak<BlobList>>,
     last_fetch: LastFetch,
-    /// The file that was scrubbed last.
-    scrubbed: u64,
+    /// The files that this round of scrubs has yet to read; `None` before the first round.
+    unscrubbed: Option<Vec<u64>>,
+    /// Whether the next sweep leaves no garbage at all.
+    is_purging: bool,
 }
 
 #[expect(
@@ -107,8 +105,7 @@ impl Blobs {
     pub(super) fn load(&self, path: &Path) -> Result<(), SnapshotError> {
         let Some((group, number)) = file::parse_name(path) else { return Ok(()) };
         self.next_file.fetch_max(number.saturating_add(1), Ordering::Relaxed);
-        self.with(group, |stock| stock.last_fetch = LastFetch::Unknown);
-        let table = file::read_table(self.disk.as_ref(), path);
+        let table = self.open(group, number).and_then(|file| file::read_table(&*file, path));
         let (rows, bytes) = table.as_ref().map_or((&[][..], 0), |(rows, bytes)| (rows, *bytes));
         self.add_file(group, number, rows, bytes);
         table.map(drop)
@@ -148,6 +145,10 @@ impl Blobs {
         self.stored_bytes.load(Ordering::Relaxed)
     }
 
+    pub(super) fn has_files(&self, group: GroupId) -> bool {
+        self.groups().get(&group).is_some_and(|stock| !stock.files.is_empty())
+    }
+
     /// Whether a blob is stored and not suspect.
     pub(super) fn has(&self, group: GroupId, id: BlobId) -> bool {
         self.with(group, |stock| stock.has(id))
@@ -168,154 +169,5 @@ impl Blobs {
     pub(super) fn forget(&self, group: GroupId) {
         let bytes = self.groups().remove(&group).map_or(0, |stock| stock.files.values().sum());
         self.stored_bytes.fetch_sub(bytes, Ordering::Relaxed);
-    }
-
-    /// Reads all blobs of a list from the medium, and tells `progress` the size of each.
-    ///
-    /// # Errors
-    ///
-    /// The first failure. It goes on after that, so that one more fetch replaces all bad ones.
-    fn verify(
-        &self,
-        group: GroupId,
-        list: &BlobList,
-        progress: impl FnMut(usize),
-    ) -> Result<(), SnapshotError> {
-        let placed = |stock: &Stock, id| Some((*stock.places.get(&id)?, id));
-        let mut blobs: Vec<_> =
-            self.with(group, |stock| list.ids().filter_map(|id| placed(stock, id)).collect());
-        blobs.sort_unstable();
-        blobs.dedup();
-        self.read_back(group, &blobs, progress)?;
-        self.check(group, list)
-    }
-
-    /// Reads blobs that are sorted by place, and the tables of their files, without which the next
-    /// start would not find them.
-    fn read_back(
-        &self,
-        group: GroupId,
-        blobs: &[(Place, BlobId)],
-        mut progress: impl FnMut(usize),
-    ) -> Result<(), SnapshotError> {
-        let mut reader = BlobReader { bypasses_cache: true, ..BlobReader::new(group) };
-        let (mut buffer, mut result) = (Vec::new(), Ok(()));
-        for of_file in blobs.chunk_by(|one, next| one.0.file == next.0.file) {
-            for (_, id) in of_file {
-                buffer.clear();
-                let read = reader.read(self, *id, &mut buffer);
-                result = result.and(read);
-                progress(id.size());
-            }
-            let file = of_file[0].0.file;
-            if let Err(error) = file::read_table(self.disk.as_ref(), &self.path(group, file)) {
-                // A sweep may have emptied and removed the file in the meantime.
-                let suspects = self.with(group, |stock| {
-                    let own = stock.places.values_mut().filter(|place| place.file == file);
-                    own.map(|place| place.is_suspect = true).count()
-                });
-                result = result.and(if suspects > 0 { Err(error) } else { Ok(()) });
-            }
-        }
-        result
-    }
-
-    /// Reads the next few files in turn, and those that are gone or have changed their length.
-    ///
-    /// # Errors
-    ///
-    /// The first failure; all bad blobs of these files are suspect then.
-    pub(super) fn scrub(&self, group: GroupId) -> Result<(), SnapshotError> {
-        let (files, mut last) = self.with(group, |stock| (stock.files.clone(), stock.scrubbed));
-        let (mut budget, mut chosen) = (SCRUBBED_FILES * self.file_bytes(), Vec::new());
-        let (earlier, later): (Vec<_>, Vec<_>) = files.into_iter().partition(|it| it.0 <= last);
-        for (file, bytes) in later.into_iter().chain(earlier) {
-            if budget > 0 {
-                (budget, last) = (budget.saturating_sub(bytes), file);
-                chosen.push(file);
-                continue;
-            }
-            let opened = self.disk.open(&self.path(group, file), OpenMode::Read);
-            if opened.and_then(|it| it.bytes()).ok() != Some(bytes) {
-                chosen.push(file);
-            }
-        }
-        let blobs = self.with(group, |stock| {
-            stock.scrubbed = last;
-            stock.in_files(|file| chosen.contains(&file))
-        });
-        self.read_back(group, &blobs, drop)
-    }
-}
-
-/// Reads blobs, and keeps the file of the last one open.
-pub(super) struct BlobReader {
-    group: GroupId,
-    bypasses_cache: bool,
-    open: Option<(u64, Box<dyn DiskFile>)>,
-}
-
-impl BlobReader {
-    pub(super) const fn new(group: GroupId) -> Self {
-        Self { group, bypasses_cache: false, open: None }
-    }
-
-    /// Appends the verified bytes of a blob to `out`.
-    pub(super) fn read(
-        &mut self,
-        blobs: &Blobs,
-        id: BlobId,
-        out: &mut Vec<u8>,
-    ) -> Result<(), SnapshotError> {
-        let (group, start) = (self.group, out.len());
-        out.resize(start + id.size(), 0);
-        loop {
-            let place = blobs.with(group, |stock| stock.places.get(&id).copied());
-            let place = place.ok_or_else(|| blobs.missing(group, id))?;
-            let Err(error) = self.read_at(blobs, place, id, &mut out[start..]) else {
-                return Ok(());
-            };
-            // A sweep may have moved the blob and removed its file during the read.
-            let has_stayed = blobs.with(group, |stock| {
-                let same = stock.places.get_mut(&id).filter(|now| now.file == place.file);
-                same.map(|it| it.is_suspect = true).is_some()
-            });
-            if has_stayed {
-                return Err(error);
-            }
-        }
-    }
-
-    fn read_at(
-        &mut self,
-        blobs: &Blobs,
-        place: Place,
-        id: BlobId,
-        bytes: &mut [u8],
-    ) -> Result<(), SnapshotError> {
-        let Place { file: number, offset, .. } = place;
-        let path = || blobs.path(self.group, number);
-        let file = if let Some((_, file)) = self.open.take().filter(|open| open.0 == number) {
-            file
-        } else {
-            let file = blobs.disk.open(&path(), OpenMode::Read).map_err(|error| {
-                if error.kind() == ErrorKind::NotFound {
-                    return SnapshotError::Malformed(format!("{}: missing", path().display()));
-                }
-                failed("open", &path(), &error)
-            })?;
-            if self.bypasses_cache {
-                file.drop_cache().map_err(|error| failed("read", &path(), &error))?;
-            }
-            file
-        };
-        let read = read_exact(file.as_ref(), bytes, offset.into());
-        read.map_err(|error| failed("read", &path(), &error))?;
-        if checksum(bytes).get() != place.checksum {
-            let text = format!("{} at {offset}: the blob {id} is damaged", path().display());
-            return Err(SnapshotError::Malformed(text));
-        }
-        self.open = Some((number, file));
-        Ok(())
     }
 }

@@ -72,7 +72,8 @@ impl SnapshotManager {
             let file = self.disk.open(&data, OpenMode::Create);
             let file = file.map_err(|error| failed("create", &data, &error))?;
             let mut writer = Writer::new(file, data.clone(), self.compression, cache);
-            let (list, blobs) = self.write_parts(group, source, &mut writer)?.unzip();
+            let (list, blobs) =
+                self.write_parts((group, last_included), source, &mut writer)?.unzip();
             let (chunks, digest) = writer.finish()?;
             let (membership, compression) = (membership(), self.compression);
             let manifest =
@@ -88,7 +89,8 @@ impl SnapshotManager {
         }
         drop(building);
         if built.is_err() {
-            self.sweep_blobs(group, false, &self.names());
+            // The error of the build is the one to report.
+            let _ = self.sweep_blobs(group, false, &self.names());
         }
         let mut state = self.state();
         match &built {
@@ -102,7 +104,7 @@ impl SnapshotManager {
     /// Writes the data. If there are blobs, they are durable on return, and their list ends it.
     fn write_parts(
         &self,
-        group: GroupId,
+        (group, last_included): (GroupId, EntryId),
         source: &mut dyn SnapshotSource,
         data: &mut Writer,
     ) -> Result<Option<(ListMeta, BlobList)>, SnapshotError> {
@@ -116,7 +118,7 @@ impl SnapshotManager {
                 }
             };
             if list.is_empty()
-                && let Err(damage) = self.blobs.scrub(group)
+                && let Err(damage) = self.blobs.scrub(group, last_included.index.get())
             {
                 self.state().note_blob_error(&damage);
             }

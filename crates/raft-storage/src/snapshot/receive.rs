@@ -65,7 +65,8 @@ impl Receiver {
         if !is_published {
             receiver.clear_others()?;
             // Failed fetches must not fill the disk with blobs that have become obsolete since.
-            manager.sweep_blobs(group, true, &names);
+            // If this fails, the sweep after the fetch reports it.
+            let _ = manager.sweep_blobs(group, true, &names);
             receiver.resume();
         }
         drop(names);

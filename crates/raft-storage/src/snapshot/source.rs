@@ -46,7 +46,9 @@ impl SnapshotManager {
     ) -> SnapshotError {
         let SnapshotError::Malformed(why) = &error else { return error };
         let (name, mut state) = (published.name(), self.state());
-        if state.published.remove(&(published.manifest.group, published.id)).is_some() {
+        let key = (published.manifest.group, published.id);
+        if state.published.remove(&key).is_some() {
+            state.damaged_lists.insert(key, published.list.clone());
             state.note_damage(name, why.clone());
         } else if !state.damaged.contains_key(&name) {
             // The file is short because it was removed during the read.

@@ -73,7 +73,9 @@ fn has_blob_files(cluster: &Cluster, member: usize) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_returns_fetches_only_the_values_that_it_has_missed() {
     let mut cluster = filled(3).await;
-    cluster.kill(2).await;
+    // A new leader keeps no entries for a member that it has never heard.
+    cluster.kill_all().await;
+    (0..2).for_each(|member| cluster.launch(member));
     for key in (0..KEYS).step_by(5) {
         eventually("a write", async || {
             cluster.client(0).write(&format!("k{key}"), &value(key, 1)).await
@@ -85,9 +87,7 @@ async fn a_member_that_returns_fetches_only_the_values_that_it_has_missed() {
         has_values(&cluster, member, round).await;
         take_snapshot(&cluster, member, KEYS + 10).await;
     }
-    // A new leader keeps no entries for the member, and a start reads the values from their files.
-    cluster.kill_all().await;
-    (0..3).for_each(|member| cluster.launch(member));
+    cluster.launch(2);
     has_values(&cluster, 2, round).await;
     let fetched =
         metric(&cluster, 2, r#"raft_snapshot_chunk_bytes_total{direction="fetched"}"#).await;
@@ -125,4 +125,20 @@ async fn an_idle_member_without_the_flag_removes_its_files_of_values() {
     cluster.kill(0).await;
     cluster.launch(0);
     has_values(&cluster, 0, |_| 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_leader_replaces_a_lost_file_of_values_for_a_new_member() {
+    let mut cluster = filled(1).await;
+    for file in fs::read_dir(cluster.data_dir(0).join("snapshots")).unwrap().flatten() {
+        if file.path().extension().is_some_and(|it| it == "blobs") {
+            fs::remove_file(file.path()).unwrap();
+        }
+    }
+    let new = cluster.add_place();
+    cluster.client(0).add_member(&cluster.peer_url(new), true).await.unwrap();
+    cluster.set_flags(new, &["--initial-cluster-state=existing".to_owned()]);
+    cluster.launch(new);
+    let read = async || cluster.client(new).read_local("k7").await.ok().flatten().ok_or("not yet");
+    assert!(eventually("the new member has the values", read).await == value(7, 0));
 }

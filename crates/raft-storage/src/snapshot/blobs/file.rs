@@ -1,5 +1,5 @@
-//! A file of blobs: the blobs back to back, then a table of ids and checksums. It is written as a draft,
-//! synced and renamed. `docs/internals/SNAPSHOT_FORMAT.md` describes it.
+//! A file of blobs: the blobs back to back, then a table of ids and checksums. It is written as a
+//! draft, synced and renamed. `docs/internals/SNAPSHOT_FORMAT.md` describes it.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
@@ -45,15 +45,16 @@ pub(super) fn parse_name(path: &Path) -> Option<(GroupId, u64)> {
 }
 
 /// Reads the table of a file, and the length of the file.
-pub(super) fn read_table(disk: &dyn Disk, path: &Path) -> Result<(Vec<Row>, u64), SnapshotError> {
-    let file = disk.open(path, OpenMode::Read).map_err(|error| failed("open", path, &error))?;
+pub(super) fn read_table(
+    file: &dyn DiskFile,
+    path: &Path,
+) -> Result<(Vec<Row>, u64), SnapshotError> {
     let len = file.bytes().map_err(|error| failed("measure", path, &error))?;
     let damaged = || SnapshotError::Malformed(format!("{}: its table is damaged", path.display()));
     let read_end = |bytes: usize| {
         let offset = len.checked_sub(bytes as u64).ok_or_else(damaged)?;
         let mut end = vec![0; bytes];
-        read_exact(file.as_ref(), &mut end, offset)
-            .map_err(|error| failed("read", path, &error))?;
+        read_exact(file, &mut end, offset).map_err(|error| failed("read", path, &error))?;
         Ok::<_, SnapshotError>(end)
     };
     let count = u32::from_le_bytes(*read_end(FOOTER_BYTES)?.first_chunk().expect("it was read"));

@@ -20,7 +20,7 @@ use crate::snapshot::files::failed;
 pub(super) enum LastFetch {
     #[default]
     None,
-    /// An earlier process may have been fetching, so nothing is known to be garbage.
+    /// An earlier process was fetching, so nothing is known to be garbage.
     Unknown,
     Listed {
         _pin: Arc<BlobList>,
@@ -43,8 +43,8 @@ struct Usage {
 }
 
 /// The files to copy, in order: the emptiest, until all take at most 1.4 times what is live, and
-/// the small ones if there are many.
-fn to_copy(mut files: Vec<Usage>, full_bytes: u64) -> Vec<Usage> {
+/// the small ones if there are many. A purge copies each file with garbage.
+fn to_copy(mut files: Vec<Usage>, full_bytes: u64, is_purging: bool) -> Vec<Usage> {
     let share = |usage: &Usage| (u128::from(usage.live) << 32) / u128::from(usage.bytes.max(1));
     files.sort_by_key(share);
     let live: u64 = files.iter().map(|usage| usage.live).sum();
@@ -52,7 +52,8 @@ fn to_copy(mut files: Vec<Usage>, full_bytes: u64) -> Vec<Usage> {
     let is_small = |usage: &Usage| usage.bytes < full_bytes / SMALL_FILES;
     let joins = files.iter().filter(|usage| is_small(usage)).count() as u64 >= SMALL_FILES;
     files.retain(|usage| {
-        let is_chosen = 5 * garbage > 2 * live || joins && is_small(usage);
+        let allowed = if is_purging { 0 } else { 2 * live / 5 };
+        let is_chosen = garbage > allowed || joins && is_small(usage);
         garbage -= if is_chosen { usage.bytes - usage.live } else { 0 };
         is_chosen
     });
@@ -98,6 +99,20 @@ impl Blobs {
         list
     }
 
+    /// Keeps all blobs until the next build or fetch, because an earlier process was fetching.
+    pub(in crate::snapshot) fn continue_fetch(&self, group: GroupId) {
+        self.groups().entry(group).and_modify(|stock| stock.last_fetch = LastFetch::Unknown);
+    }
+
+    /// Makes the next sweep leave no garbage.
+    pub(in crate::snapshot) fn purge(&self, group: GroupId) {
+        self.groups().entry(group).and_modify(|stock| stock.is_purging = true);
+    }
+
+    pub(in crate::snapshot) fn is_purging(&self, group: GroupId) -> bool {
+        self.groups().get(&group).is_some_and(|stock| stock.is_purging)
+    }
+
     /// Lets sweeps remove what fetches have brought, except for one that is under way.
     pub(in crate::snapshot) fn end_fetches(&self, group: GroupId) {
         self.groups().entry(group).and_modify(|stock| stock.last_fetch = LastFetch::None);
@@ -125,7 +140,16 @@ impl Blobs {
         drop(groups);
         let (dead, alive): (Vec<_>, Vec<_>) = usage.into_iter().partition(|usage| usage.live == 0);
         dead.iter().try_for_each(|usage| self.remove_file(group, usage))?;
-        let chosen = if copies { to_copy(alive, self.file_bytes()) } else { Vec::new() };
+        if !copies {
+            return Ok(false);
+        }
+        let has_more = self.copy(group, to_copy(alive, self.file_bytes(), self.is_purging(group)));
+        self.groups().entry(group).and_modify(|stock| stock.is_purging &= has_more == Ok(true));
+        has_more
+    }
+
+    /// Copies the blobs of the first few files, and removes those. Returns whether more are left.
+    fn copy(self: &Arc<Self>, group: GroupId, chosen: Vec<Usage>) -> Result<bool, SnapshotError> {
         let (mut writer, mut reader) = (BlobWriter::new(self, group), BlobReader::new(group));
         let close = |writer: &mut BlobWriter, emptied: &mut Vec<Usage>| {
             writer.close()?;
@@ -136,6 +160,15 @@ impl Blobs {
         while bytes < FILES_PER_CALL * self.file_bytes()
             && let Some(usage) = chosen.next()
         {
+            if self.is_tight() {
+                close(&mut writer, &mut emptied)?;
+            }
+            if self.free_bytes() <= usage.live {
+                let (path, bytes) = (self.path(group, usage.file), usage.live);
+                let text =
+                    format!("no space to copy {bytes} bytes of {}; free some", path.display());
+                return Err(SnapshotError::Io(text));
+            }
             for (_, id) in self.with(group, |stock| stock.in_files(|file| file == usage.file)) {
                 if writer.is_full() {
                     close(&mut writer, &mut emptied)?;
@@ -151,9 +184,23 @@ impl Blobs {
         Ok(chosen.next().is_some())
     }
 
+    fn free_bytes(&self) -> u64 {
+        self.disk.free_bytes(&self.directory).unwrap_or(u64::MAX)
+    }
+
+    /// Whether space is so short that a sweep needs what it frees at once.
+    fn is_tight(&self) -> bool {
+        self.free_bytes() < FILES_PER_CALL * self.file_bytes()
+    }
+
     fn remove_file(&self, group: GroupId, usage: &Usage) -> Result<(), SnapshotError> {
         let path = self.path(group, usage.file);
-        match self.disk.remove_in_background(&path) {
+        let removed = if self.is_tight() {
+            self.disk.remove(&path)
+        } else {
+            self.disk.remove_in_background(&path)
+        };
+        match removed {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(failed("remove", &path, &error));
             }
@@ -172,7 +219,10 @@ mod tests {
     fn copied(files: &[(u64, u64)]) -> Vec<u64> {
         let usage =
             |(file, (bytes, live)): (u64, &(u64, u64))| Usage { file, bytes: *bytes, live: *live };
-        to_copy((0..).zip(files).map(usage).collect(), 1600).iter().map(|it| it.file).collect()
+        to_copy((0..).zip(files).map(usage).collect(), 1600, false)
+            .iter()
+            .map(|it| it.file)
+            .collect()
     }
 
     #[test]

@@ -1,0 +1,200 @@
+//! Reads blobs: for a state machine or a peer, and to find damage before they are needed.
+
+use std::io::ErrorKind;
+
+use raft_core::{BlobId, GroupId, SnapshotError};
+
+use super::file::read_table;
+use super::{BlobList, Blobs, Place, Stock};
+use crate::disk::{DiskFile, OpenMode};
+use crate::file::read_exact;
+use crate::snapshot::files::{checksum, failed};
+
+/// Each build reads as much as this many full files, to find rot while the state has the bytes.
+const SCRUBBED_FILES: u64 = 2;
+
+impl Stock {
+    /// Takes the next files of the round, of at least this size. A round has the files from before
+    /// its beginning, so new ones cannot keep it from ending. The first begins at a file that
+    /// `start` chooses, so that frequent restarts do not repeat the same ones.
+    fn next_to_scrub(&mut self, mut bytes: u64, start: u64) -> Vec<u64> {
+        let mut round = self.unscrubbed.take().unwrap_or_else(|| {
+            let skipped = start.checked_rem(self.files.len() as u64).unwrap_or(0);
+            let skipped = usize::try_from(skipped).expect("it is less than a length");
+            self.files.keys().skip(skipped).rev().copied().collect()
+        });
+        round.retain(|file| self.files.contains_key(file));
+        if round.is_empty() {
+            round.extend(self.files.keys().rev());
+        }
+        let mut chosen = Vec::new();
+        while bytes > 0
+            && let Some(file) = round.pop()
+        {
+            bytes = bytes.saturating_sub(self.files[&file]);
+            chosen.push(file);
+        }
+        self.unscrubbed = Some(round);
+        chosen
+    }
+}
+
+impl Blobs {
+    /// Opens a file. Only [`SnapshotError::Malformed`] says that something is wrong with it: any
+    /// other error may come from a limit of open files.
+    pub(super) fn open(
+        &self,
+        group: GroupId,
+        file: u64,
+    ) -> Result<Box<dyn DiskFile>, SnapshotError> {
+        let path = self.path(group, file);
+        self.disk.open(&path, OpenMode::Read).map_err(|error| {
+            if error.kind() == ErrorKind::NotFound {
+                return SnapshotError::Malformed(format!("{}: missing", path.display()));
+            }
+            failed("open", &path, &error)
+        })
+    }
+
+    /// Reads all blobs of a list from the medium, and tells `progress` the size of each.
+    ///
+    /// # Errors
+    ///
+    /// The first failure. It goes on after that, so that one more fetch replaces all bad ones.
+    pub(super) fn verify(
+        &self,
+        group: GroupId,
+        list: &BlobList,
+        progress: impl FnMut(usize),
+    ) -> Result<(), SnapshotError> {
+        let placed = |stock: &Stock, id| Some((*stock.places.get(&id)?, id));
+        let mut blobs: Vec<_> =
+            self.with(group, |stock| list.ids().filter_map(|id| placed(stock, id)).collect());
+        blobs.sort_unstable();
+        blobs.dedup();
+        self.read_back(group, &blobs, progress)?;
+        self.check(group, list)
+    }
+
+    /// Reads the next few files in turn, and those that are gone or have changed their length.
+    ///
+    /// # Errors
+    ///
+    /// The first failure; all bad blobs of these files are suspect then.
+    pub(in crate::snapshot) fn scrub(
+        &self,
+        group: GroupId,
+        start: u64,
+    ) -> Result<(), SnapshotError> {
+        let bytes = SCRUBBED_FILES * self.file_bytes();
+        let (mut chosen, files) =
+            self.with(group, |stock| (stock.next_to_scrub(bytes, start), stock.files.clone()));
+        let length = |file| self.open(group, file).ok()?.bytes().ok();
+        chosen.extend(files.into_iter().filter(|it| length(it.0) != Some(it.1)).map(|it| it.0));
+        let blobs = self.with(group, |stock| stock.in_files(|file| chosen.contains(&file)));
+        self.read_back(group, &blobs, drop)
+    }
+
+    /// Reads blobs that are sorted by place, and the tables of their files, without which the next
+    /// start would not find them.
+    fn read_back(
+        &self,
+        group: GroupId,
+        blobs: &[(Place, BlobId)],
+        mut progress: impl FnMut(usize),
+    ) -> Result<(), SnapshotError> {
+        let mut reader = BlobReader { bypasses_cache: true, ..BlobReader::new(group) };
+        let (mut buffer, mut result) = (Vec::new(), Ok(()));
+        for of_file in blobs.chunk_by(|one, next| one.0.file == next.0.file) {
+            for (_, id) in of_file {
+                buffer.clear();
+                let read = reader.read(self, *id, &mut buffer);
+                result = result.and(read);
+                progress(id.size());
+            }
+            // The reader has a file open unless a sweep has moved the blobs or none could be read.
+            let Some((number, file)) = &reader.open else { continue };
+            if let Err(error) = read_table(file.as_ref(), &self.path(group, *number)) {
+                let suspects = self.with(group, |stock| {
+                    let own = stock.places.values_mut().filter(|place| place.file == *number);
+                    own.map(|place| place.is_suspect = true).count()
+                });
+                // Without suspects, a sweep has emptied the file and is freeing it.
+                result = result.and(if suspects > 0 { Err(error) } else { Ok(()) });
+            }
+        }
+        result
+    }
+}
+
+/// Reads blobs, and keeps the file of the last one open.
+pub(in crate::snapshot) struct BlobReader {
+    group: GroupId,
+    bypasses_cache: bool,
+    open: Option<(u64, Box<dyn DiskFile>)>,
+}
+
+impl BlobReader {
+    pub(in crate::snapshot) const fn new(group: GroupId) -> Self {
+        Self { group, bypasses_cache: false, open: None }
+    }
+
+    /// Appends the verified bytes of a blob to `out`.
+    pub(in crate::snapshot) fn read(
+        &mut self,
+        blobs: &Blobs,
+        id: BlobId,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SnapshotError> {
+        let (group, start) = (self.group, out.len());
+        out.resize(start + id.size(), 0);
+        loop {
+            let place = blobs.with(group, |stock| stock.places.get(&id).copied());
+            let place = place.ok_or_else(|| blobs.missing(group, id))?;
+            let read = match self.open(blobs, place.file) {
+                Ok(file) => read_at(file, (blobs, group), place, &mut out[start..]),
+                Err(missing @ SnapshotError::Malformed(_)) => Err(missing),
+                Err(passing) => return Err(passing),
+            };
+            let Err(error) = read else { return Ok(()) };
+            // A sweep may have moved the blob and removed its file during the read.
+            let has_stayed = blobs.with(group, |stock| {
+                let same = stock.places.get_mut(&id).filter(|now| now.file == place.file);
+                same.map(|it| it.is_suspect = true).is_some()
+            });
+            if has_stayed {
+                return Err(error);
+            }
+        }
+    }
+
+    fn open(&mut self, blobs: &Blobs, number: u64) -> Result<&dyn DiskFile, SnapshotError> {
+        let open = if let Some(open) = self.open.take().filter(|open| open.0 == number) {
+            open
+        } else {
+            let file = blobs.open(self.group, number)?;
+            if self.bypasses_cache {
+                // If this fails, the read shows the page cache.
+                let _ = file.drop_cache();
+            }
+            (number, file)
+        };
+        Ok(self.open.insert(open).1.as_ref())
+    }
+}
+
+fn read_at(
+    file: &dyn DiskFile,
+    (blobs, group): (&Blobs, GroupId),
+    place: Place,
+    bytes: &mut [u8],
+) -> Result<(), SnapshotError> {
+    let (path, offset) = (|| blobs.path(group, place.file), place.offset);
+    read_exact(file, bytes, offset.into()).map_err(|error| failed("read", &path(), &error))?;
+    if checksum(bytes).get() != place.checksum {
+        let text =
+            format!("{} at {offset}: the checksum of a blob does not match", path().display());
+        return Err(SnapshotError::Malformed(text));
+    }
+    Ok(())
+}
