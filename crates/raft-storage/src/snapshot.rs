@@ -365,11 +365,19 @@ impl SnapshotManager {
         self.sweep_blobs(group, true, &names)
     }
 
-    /// Makes the next [`remove_old`](Self::remove_old) leave only the blobs of the newest snapshot,
-    /// however much it has to copy.
+    /// Makes [`remove_old`](Self::remove_old) copy whatever it takes, until no blob is left that is
+    /// only of the snapshots before the newest of now.
     #[doc(hidden)]
     pub fn purge_blobs(&self, group: GroupId) {
-        self.blobs.purge(group);
+        let newest = self.list_of(group).pop();
+        let kept = newest.and_then(|it| self.state().published.get(&(group, it.id))?.list.clone());
+        self.blobs.purge(group, kept.as_ref());
+    }
+
+    /// Whether [`purge_blobs`](Self::purge_blobs) has not finished yet.
+    #[doc(hidden)]
+    pub fn is_purging(&self, group: GroupId) -> bool {
+        self.blobs.is_purging(group)
     }
 
     /// Whether a group has snapshots or blobs.
@@ -530,7 +538,8 @@ impl SnapshotManager {
             let key = (group, meta.id);
             let held = state.published.get_mut(&key);
             let is_read = |held: &mut Published| {
-                core::mem::take(&mut held.is_in_use) || Arc::strong_count(&held.manifest) > 1
+                core::mem::take(&mut held.is_in_use) && !is_purging
+                    || Arc::strong_count(&held.manifest) > 1
             };
             if held.is_some_and(is_read) {
                 continue;

@@ -166,7 +166,14 @@ fn fetched_blobs_survive_a_break_a_restart_and_a_newer_snapshot() {
     to.retain(GROUP, own.id);
     assert_eq!(fetch((&from, &to), &first, 2), Ok(4));
     let second = record(&from, 6, &numbers(0..22)).unwrap();
+    assert_eq!(fetch((&from, &to), &second, 0), Ok(0));
+    let to = node.start();
+    to.retain(GROUP, own.id);
     assert_eq!(fetch((&from, &to), &second, 1), Ok(0));
+    assert_eq!(
+        node.0.files().keys().filter(|it| it.to_string_lossy().contains(".part")).count(),
+        2
+    );
     assert_eq!(fetch((&from, &to), &second, ALL), Ok(12));
     assert_holds(&node.start(), &second, &numbers(0..22));
 }
@@ -220,7 +227,7 @@ fn builds_replace_rotten_blobs_lost_files_and_damaged_tables() {
     node.0.remove(&node.find(23).unwrap().0).unwrap();
     let meta = record(&manager, 3, &values).unwrap();
     assert_holds(&manager, &meta, &values);
-    assert!(manager.stats().last_error.unwrap().contains(".blobs: missing"));
+    assert!(manager.stats().last_error.unwrap().contains("5.blobs: "));
 
     node.spoil(node.find(1).unwrap());
     node.spoil((node.find(17).unwrap().0, FILE_BYTES));
@@ -392,11 +399,17 @@ fn a_start_finishes_a_sweep_and_a_purge_leaves_no_deleted_value() {
     manager.retain(GROUP, meta.id);
     assert_eq!(node.stored_values(), 12);
 
-    let meta = record(&manager, 4, &kept).unwrap();
-    let intact = node.find(4);
-    assert!(node.find(0).is_some());
+    // A peer and a reader have the older snapshot, and the log does not name the newer one yet.
+    manager.chunk(GROUP, meta.id, 0).unwrap();
+    let (reader, intact) = (manager.open_source(GROUP, meta.id), node.find(4));
+    let meta = manager.build(GROUP, &capture(4), &mut state(&kept)).unwrap();
     manager.purge_blobs(GROUP);
     manager.remove_old(GROUP);
+    manager.note_base(GROUP, meta.id);
+    assert!(node.find(0).is_some() && manager.is_purging(GROUP));
+    drop(reader);
+    manager.remove_old(GROUP);
+    assert!(!manager.is_purging(GROUP));
     assert_eq!((node.find(0), node.find(4)), (None, intact));
     assert_holds(&manager, &meta, &kept);
     (5..8).for_each(|index| drop(record(&manager, index, &kept[1..]).unwrap()));
@@ -442,4 +455,17 @@ fn a_start_removes_the_blobs_of_a_group_whose_deletion_a_crash_has_interrupted()
     assert_eq!(node.stored_values(), 1);
     storage.snapshots().unwrap();
     assert_eq!(node.stored_values(), 0);
+}
+
+#[cfg(unix)]
+#[test]
+fn a_build_replaces_a_file_that_cannot_be_opened() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = || Arc::new(SnapshotManager::open(directory.path()).unwrap());
+    let (manager, file) = (open(), directory.path().join("0.0000000000000000.blobs"));
+    record(&manager, 2, &[1]).unwrap();
+    std::fs::remove_file(&file).unwrap();
+    std::os::unix::fs::symlink(&file, &file).unwrap();
+    let meta = record(&manager, 3, &[1]).unwrap();
+    assert_holds(&open(), &meta, &[1]);
 }

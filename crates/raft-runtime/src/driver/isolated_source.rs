@@ -45,9 +45,11 @@ impl Isolation {
                     let part = next();
                     let is_last = !matches!(part, Ok(Some(_)));
                     if sender.send(part).is_err() || is_last {
-                        return;
+                        break;
                     }
                 }
+                // The last blobs may need their source, so it stays until the receiver is dropped.
+                while sender.send(Err(SnapshotError::Gone)).is_ok() {}
             });
             if let Err(panic) = catch_unwind(read) {
                 let message = format!("in a snapshot: {}", panic_message(&*panic));

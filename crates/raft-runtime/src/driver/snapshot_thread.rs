@@ -219,8 +219,12 @@ impl Worker {
 
     /// Frees space in steps, between which the other jobs get their turn.
     fn remove_old(&self, group: GroupId) {
+        let was_purging = self.manager.is_purging(group);
         match self.manager.remove_some_old(group) {
             Ok(true) => self.jobs.submit(Job::RemoveOld(group)),
+            Ok(false) if was_purging && !self.manager.is_purging(group) => {
+                tracing::info!(%group, "the deleted blobs are erased");
+            }
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "cannot free old blobs before the next snapshot"),
         }

@@ -532,7 +532,7 @@ impl Raft {
 
     /// Removes all [blobs](crate::application::Blob) from the disk that the newest snapshot does
     /// not name, in the background. Otherwise a deleted one may stay in a file for long. It may
-    /// copy all others.
+    /// copy all others. The log says when it is done; a restart before that cancels it.
     pub fn purge_blobs(&self) {
         self.node.metrics.snapshots.purge_blobs(self.group());
         self.node.inputs.push(Input::RemoveOld);

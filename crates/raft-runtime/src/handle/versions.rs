@@ -120,17 +120,19 @@ impl Raft {
 
     /// Whether all members can apply the entry that opens a session with a random id.
     pub(crate) async fn may_name_sessions(&self, deadline: Instant) -> bool {
-        self.are_all_current(deadline).await == Some(true)
+        self.are_all_current(deadline, true).await == Some(true)
     }
 
-    /// Whether all members can read snapshots with blobs; `None` if that is not known of some.
+    /// Whether all members can read snapshots with blobs; `None` if some do not answer, because
+    /// they may have gone back to an earlier version.
     #[doc(hidden)]
     pub async fn can_all_read_blobs(&self) -> Option<bool> {
-        self.are_all_current(self.deadline()).await
+        self.are_all_current(self.deadline(), false).await
     }
 
-    /// Whether the libraries of all members are later than version 0.2.
-    async fn are_all_current(&self, deadline: Instant) -> Option<bool> {
+    /// Whether the libraries of all members are later than version 0.2. With `remembers`, a silent
+    /// one counts if it has ever been.
+    async fn are_all_current(&self, deadline: Instant, remembers: bool) -> Option<bool> {
         if self.node.allows_downgrade {
             return Some(false);
         }
@@ -156,7 +158,7 @@ impl Raft {
         let catalog = self.node.knowledge.catalog.lock();
         // An operation may move a group of a host to any node.
         let may_move_to_old = self.node.metrics.group.is_some() && catalog.has_old_node();
-        let is_known = silent.iter().all(|node| catalog.is_current(*node))
+        let is_known = silent.iter().all(|node| remembers && catalog.is_current(*node))
             && !may_move_to_old
             && membership.history().is_some()
             && membership.members().contains_key(&self.id());

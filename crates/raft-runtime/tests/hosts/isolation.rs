@@ -44,8 +44,15 @@ impl StateMachine for Faulty {
             }
         };
         let mut inner = Self(fault, Arc::clone(&self.1));
-        let blob = Blob::new(blob_id(b"b"), 0, move || inner.next_chunk().map(|_| "b".into()));
-        Ok(Box::new(SnapshotParts::new(std::iter::once(Ok(SnapshotPart::Blob(blob))))))
+        // The source owns the bytes, as it would own the files of a checkpoint.
+        let owned = Arc::new(Bytes::from("b"));
+        let weak = Arc::downgrade(&owned);
+        let read = move || {
+            inner.next_chunk()?;
+            weak.upgrade().map(|it| Bytes::clone(&it)).ok_or(SnapshotError::Gone)
+        };
+        let blob = Ok(SnapshotPart::Blob(Blob::new(blob_id(b"b"), 0, read)));
+        Ok(Box::new(SnapshotParts::new(std::iter::once(blob).inspect(move |_| _ = owned.len()))))
     }
 
     fn restore(&mut self, _: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {

@@ -100,8 +100,12 @@ impl Maintenance for Api {
             raft.compact_log();
         }
         if self.0.config.has_incremental_snapshots {
-            // The runtime logs why a snapshot has failed.
-            tokio::spawn(async move { raft.snapshot().await.map(|_| raft.purge_blobs()) });
+            tokio::spawn(async move {
+                // A member that is behind has to apply the compaction first, if it has a quorum.
+                _ = raft.barrier(raft_runtime::Consistency::Linearizable).await;
+                // The runtime logs why a snapshot has failed.
+                raft.snapshot().await.map(|_| raft.purge_blobs())
+            });
         }
         // The answer of etcd has no header.
         Ok(Response::new(pb::DefragmentResponse { header: None }))

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_mins(1);
 const FREED_BYTES_MIN: u64 = 16 << 20;
 
 /// Whether the next snapshot is incremental. `can_all_read` is unknown at a start, and while a
-/// member is down that has not been seen with this version. The format then stays as it is.
+/// member is down. The format then stays as it is.
 fn is_incremental(has_flag: bool, can_all_read: Option<bool>, was_incremental: bool) -> bool {
     has_flag && can_all_read.unwrap_or(was_incremental)
 }
@@ -70,7 +70,9 @@ pub(crate) async fn follow(member: Arc<Member>) {
             if is_incremental {
                 tracing::info!("snapshots are incremental");
             } else {
-                tracing::info!("snapshots are whole until all members run a version after 0.2");
+                tracing::info!(
+                    "snapshots are whole until all members are up with a version after 0.2"
+                );
             }
         }
         let stats = member.raft.metrics().snapshots();

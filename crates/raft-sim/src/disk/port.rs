@@ -42,7 +42,8 @@ impl Disk for DiskHandle {
         let file = self.call(|state| {
             state.begins |= mode != OpenMode::Read;
             if state.fails(CallFault::Open) {
-                return Err(io::Error::other("too many open files"));
+                const EMFILE: i32 = 24;
+                return Err(io::Error::from_raw_os_error(EMFILE));
             }
             match (mode, state.image.find(path)) {
                 (OpenMode::Create, _) => Ok(state.image.create(path)),

@@ -151,3 +151,17 @@ fn a_limit_of_open_files_does_not_make_a_build_write_its_blobs_again() {
         assert_eq!(manager.stats().blob_file_bytes, before, "{after}");
     }
 }
+
+#[test]
+fn a_sweep_on_a_tight_disk_ends_although_it_cannot_join_small_files() {
+    let disk = SimDisk::new(DiskProfile::default(), Choices::random(1));
+    let values: Vec<_> = (0..400).collect();
+    let manager = Arc::into_inner(start(&disk)).unwrap().with_blob_file_bytes(1);
+    record(&manager, 2, &values).unwrap();
+    let manager = manager.with_blob_file_bytes(5 * FILE_BYTES);
+    disk.set_room(Some(10 * FILE_BYTES));
+    assert_eq!(manager.remove_some_old(GROUP), Ok(false));
+    disk.set_room(None);
+    manager.remove_old(GROUP);
+    assert!(disk.files().len() < 40, "{} files", disk.files().len());
+}

@@ -57,8 +57,8 @@ struct Stock {
     last_fetch: LastFetch,
     /// The files that this round of scrubs has yet to read; `None` before the first round.
     unscrubbed: Option<Vec<u64>>,
-    /// Whether the next sweep leaves no garbage at all.
-    is_purging: bool,
+    /// Set while sweeps leave no garbage at all: until the blobs of these lists are garbage too.
+    purge: Option<Vec<Weak<BlobList>>>,
 }
 
 #[expect(

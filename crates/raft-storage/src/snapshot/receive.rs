@@ -63,7 +63,9 @@ impl Receiver {
         let mut receiver =
             Self { manager: shared, group, meta, number, is_published, partial: None, blobs: None };
         if !is_published {
-            receiver.clear_others()?;
+            // Until this fetch has a manifest, an earlier one tells a start to keep the blobs.
+            let ending = if manager.blobs.has_files(group) { "data.part" } else { ".part" };
+            receiver.clear_others(ending)?;
             // Failed fetches must not fill the disk with blobs that have become obsolete since.
             // If this fails, the sweep after the fetch reports it.
             let _ = manager.sweep_blobs(group, true, &names);
@@ -94,11 +96,11 @@ impl Receiver {
     }
 
     /// Removes the partial files of other snapshots of the group, which are no longer offered.
-    fn clear_others(&self) -> Result<(), SnapshotError> {
+    fn clear_others(&self, ending: &str) -> Result<(), SnapshotError> {
         let (ours, group) = (self.name(), format!("{}-", self.group));
         for path in self.manager.list()? {
             let file = path.file_name().and_then(|file| file.to_str()).unwrap_or_default();
-            let is_partial = file.strip_suffix(".part").is_some() && file.starts_with(&group);
+            let is_partial = file.ends_with(ending) && file.starts_with(&group);
             if is_partial && !file.starts_with(&ours) {
                 self.manager.disk.remove(&path).map_err(|error| failed("remove", &path, &error))?;
             }
@@ -259,6 +261,9 @@ impl Receiver {
             return Ok(());
         }
         write_file(self.manager.disk.as_ref(), &self.path("manifest.part"), &bytes)?;
+        if self.manager.blobs.has_files(self.group) {
+            self.clear_others(".part")?;
+        }
         let partial = self.open_partial(manifest, bytes)?;
         drop(names);
         self.take(partial);

@@ -95,6 +95,19 @@ async fn a_member_that_returns_fetches_only_the_values_that_it_has_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_flag_waits_for_a_member_that_is_down_because_it_may_have_gone_back() {
+    let mut cluster = Cluster::with_members(3).await;
+    cluster.kill(2).await;
+    cluster.stop(0).await;
+    let from = cluster.log(0).len();
+    cluster.set_flags(0, &[FLAG.to_owned()]);
+    cluster.launch(0);
+    cluster.log(0).wait_for(from, "snapshots are whole until").await;
+    cluster.launch(2);
+    cluster.log(0).wait_for(from, "snapshots are incremental").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_and_a_recovered_member_have_the_values() {
     let mut cluster = filled(2).await;
     let mut other = Cluster::prepare(Settings { members: 1, ..Settings::default() });
@@ -141,4 +154,22 @@ async fn an_idle_leader_replaces_a_lost_file_of_values_for_a_new_member() {
     cluster.launch(new);
     let read = async || cluster.client(new).read_local("k7").await.ok().flatten().ok_or("not yet");
     assert!(eventually("the new member has the values", read).await == value(7, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn defrag_erases_a_deleted_value_from_the_files() {
+    let cluster = filled(1).await;
+    let (client, from) = (cluster.client(0), cluster.log(0).len());
+    let revision = client.write("k7", &value(7, 1)).await.unwrap();
+    client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    client.defragment(pb::DefragmentRequest {}).await.unwrap();
+    let has = |text: &str| {
+        let files = fs::read_dir(cluster.data_dir(0).join("snapshots")).unwrap().flatten();
+        let mut files = files.filter_map(|file| fs::read(file.path()).ok());
+        files.any(|file| String::from_utf8_lossy(&file).contains(&text[..100]))
+    };
+    eventually("the old value is gone", async || (!has(&value(7, 0))).then_some(()).ok_or("no"))
+        .await;
+    cluster.log(0).wait_for(from, "the deleted blobs are erased").await;
+    assert!(has(&value(7, 1)));
 }

@@ -13,6 +13,9 @@ use crate::snapshot::files::{checksum, failed};
 /// Each build reads as much as this many full files, to find rot while the state has the bytes.
 const SCRUBBED_FILES: u64 = 2;
 
+/// `ENFILE` and `EMFILE`, for which the standard library has no stable name.
+const TOO_MANY_FILES: [i32; 2] = [23, 24];
+
 impl Stock {
     /// Takes the next files of the round, of at least this size. A round has the files from before
     /// its beginning, so new ones cannot keep it from ending. The first begins at a file that
@@ -40,8 +43,8 @@ impl Stock {
 }
 
 impl Blobs {
-    /// Opens a file. Only [`SnapshotError::Malformed`] says that something is wrong with it: any
-    /// other error may come from a limit of open files.
+    /// Opens a file. The error is [`SnapshotError::Malformed`] unless the process has run out of
+    /// memory or open files, which says nothing of this one.
     pub(super) fn open(
         &self,
         group: GroupId,
@@ -49,10 +52,12 @@ impl Blobs {
     ) -> Result<Box<dyn DiskFile>, SnapshotError> {
         let path = self.path(group, file);
         self.disk.open(&path, OpenMode::Read).map_err(|error| {
-            if error.kind() == ErrorKind::NotFound {
-                return SnapshotError::Malformed(format!("{}: missing", path.display()));
+            let is_of_limit = error.kind() == ErrorKind::OutOfMemory
+                || error.raw_os_error().is_some_and(|code| TOO_MANY_FILES.contains(&code));
+            if is_of_limit {
+                return failed("open", &path, &error);
             }
-            failed("open", &path, &error)
+            SnapshotError::Malformed(format!("{}: {error}", path.display()))
         })
     }
 

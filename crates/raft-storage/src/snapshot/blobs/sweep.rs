@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use raft_core::{GroupId, SnapshotError};
 
@@ -65,7 +65,7 @@ impl Stock {
     /// be copied.
     fn drop_garbage(&mut self) -> Vec<Usage> {
         self.pins.retain(|pin| pin.strong_count() > 0);
-        for list in self.pins.iter().filter_map(std::sync::Weak::upgrade) {
+        for list in self.pins.iter().filter_map(Weak::upgrade) {
             for id in list.ids() {
                 self.places.entry(id).and_modify(|place| place.is_listed = true);
             }
@@ -104,13 +104,16 @@ impl Blobs {
         self.groups().entry(group).and_modify(|stock| stock.last_fetch = LastFetch::Unknown);
     }
 
-    /// Makes the next sweep leave no garbage.
-    pub(in crate::snapshot) fn purge(&self, group: GroupId) {
-        self.groups().entry(group).and_modify(|stock| stock.is_purging = true);
+    /// Makes sweeps leave no garbage, until one finds no list of now but the one that is `kept`.
+    pub(in crate::snapshot) fn purge(&self, group: GroupId, kept: Option<&Arc<BlobList>>) {
+        self.groups().entry(group).and_modify(|stock| {
+            let is_other = |pin: &&Weak<BlobList>| Some(pin.as_ptr()) != kept.map(Arc::as_ptr);
+            stock.purge = Some(stock.pins.iter().filter(is_other).cloned().collect());
+        });
     }
 
     pub(in crate::snapshot) fn is_purging(&self, group: GroupId) -> bool {
-        self.groups().get(&group).is_some_and(|stock| stock.is_purging)
+        self.groups().get(&group).is_some_and(|stock| stock.purge.is_some())
     }
 
     /// Lets sweeps remove what fetches have brought, except for one that is under way.
@@ -136,16 +139,28 @@ impl Blobs {
         let mut groups = self.groups();
         let known =
             groups.get_mut(&group).filter(|it| !matches!(it.last_fetch, LastFetch::Unknown));
-        let usage = known.map(Stock::drop_garbage).unwrap_or_default();
+        let Some(stock) = known else { return Ok(false) };
+        let purge = stock.purge.clone();
+        let is_unlisted = purge.iter().flatten().all(|pin| pin.strong_count() == 0);
+        let usage = stock.drop_garbage();
+        let ends_purge = is_unlisted && usage.len() == stock.files.len();
         drop(groups);
         let (dead, alive): (Vec<_>, Vec<_>) = usage.into_iter().partition(|usage| usage.live == 0);
         dead.iter().try_for_each(|usage| self.remove_file(group, usage))?;
         if !copies {
             return Ok(false);
         }
-        let has_more = self.copy(group, to_copy(alive, self.file_bytes(), self.is_purging(group)));
-        self.groups().entry(group).and_modify(|stock| stock.is_purging &= has_more == Ok(true));
-        has_more
+        // A tight disk gets each copy in a file of its own, which would join nothing.
+        let full_bytes = if self.is_tight() { 0 } else { self.file_bytes() };
+        let has_more = self.copy(group, to_copy(alive, full_bytes, purge.is_some()))?;
+        if ends_purge && !has_more {
+            // A purge that has begun in the meantime goes on.
+            let is_done = |now: &mut Vec<Weak<BlobList>>| {
+                purge.is_some_and(|it| it.iter().map(Weak::as_ptr).eq(now.iter().map(Weak::as_ptr)))
+            };
+            self.with(group, |stock| stock.purge.take_if(is_done));
+        }
+        Ok(has_more)
     }
 
     /// Copies the blobs of the first few files, and removes those. Returns whether more are left.
