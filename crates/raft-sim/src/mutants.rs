@@ -184,6 +184,9 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("D30b", "REC", "An update of SUPER begins with the only half that is whole.")
         .unseen("no seed has found it in 420 core-seconds"),
     mutant("D32", "DUR", "What a restart believed is not noted as durable."),
+    mutant("D33", "DUR REC", "A sweep keeps only the blobs of the list that was made last."),
+    mutant("D34", "DUR REC", "The name of a new file of blobs is not made durable."),
+    mutant("D35", "DUR REC", "A fetched snapshot is published although a blob is missing."),
     mutant("G1", "DUR", "A group that was deleted is there again after a restart."),
     mutant("G2", "ES", "A node that left a group forgets how it voted there."),
     mutant("G4", "DUR", "The receipt of a write goes to another group."),
