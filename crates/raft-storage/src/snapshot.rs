@@ -265,6 +265,7 @@ impl SnapshotManager {
             count: state.published.len() as u64,
             bytes: held().map(|manifest| manifest.data_bytes()).sum(),
             stored_bytes: held().map(|manifest| manifest.stored_bytes()).sum(),
+            damaged: state.stats.damaged + self.blobs.unreadable.load(Ordering::Relaxed),
             blob_file_bytes: self.blobs.stored_bytes(),
             newest_blob_bytes: newest.map_or(0, Published::blob_bytes),
             newest: newest.map(|newest| NewestSnapshot {
@@ -362,6 +363,7 @@ impl SnapshotManager {
     pub fn remove_some_old(&self, group: GroupId) -> Result<bool, SnapshotError> {
         let names = self.names();
         self.prune(group, &names);
+        self.remove_outrun(group, &names)?;
         self.sweep_blobs(group, true, &names)
     }
 
@@ -401,7 +403,10 @@ impl SnapshotManager {
         let are_lists_known =
             state.named.get(&group).is_none_or(is_listed) && !names.building.contains(&group);
         drop(state);
-        let swept = if are_lists_known { self.blobs.sweep(group, copies) } else { Ok(false) };
+        if !are_lists_known {
+            return Ok(false);
+        }
+        let swept = self.blobs.sweep(group, copies, self.list_of(group).len() > 1);
         swept.inspect_err(|error| self.state().note_blob_error(error))
     }
 
@@ -561,6 +566,38 @@ impl SnapshotManager {
                 let _ = self.disk.remove_large(&self.path(&name, "data"));
             }
         }
+    }
+
+    /// Removes the damaged snapshots from before the intact one of the log, and in a purge also the
+    /// partial ones.
+    fn remove_outrun(
+        &self,
+        group: GroupId,
+        _: &MutexGuard<'_, Names>,
+    ) -> Result<(), SnapshotError> {
+        let (is_purging, mut state) = (self.blobs.is_purging(group), self.state());
+        let named = state.named.get(&group).and_then(|id| state.published.get(&(group, *id)));
+        let Some(named) = named.map(|it| it.manifest.last_included.index.get()) else {
+            return Ok(());
+        };
+        // Names of a group sort by index.
+        let earlier =
+            name(group, 0, SnapshotId::default())..name(group, named, SnapshotId::default());
+        let gone: Vec<_> =
+            state.damaged.extract_if(earlier.clone(), |_, _| true).map(|it| it.0).collect();
+        drop(state);
+        if gone.is_empty() && !is_purging {
+            return Ok(());
+        }
+        let is_gone = |path: &&PathBuf| {
+            let file = path.file_name().and_then(|file| file.to_str()?.split_once('.'));
+            file.is_some_and(|(name, ending)| {
+                gone.iter().any(|it| it == name)
+                    || is_purging && ending.ends_with("part") && earlier.contains(&name.to_owned())
+            })
+        };
+        // A manifest sorts behind its data, and goes first.
+        self.list()?.iter().rev().filter(is_gone).try_for_each(|path| self.remove(path))
     }
 
     /// Replaces the stored [`Effects`](crate::Effects) of a group. A crash may tear them.

@@ -365,8 +365,9 @@ fn a_deleted_group_leaves_no_blobs_although_a_fetch_is_under_way() {
     let to = node.start();
     record(&to, 2, &[1]).unwrap();
     let mut receiver = to.receive(GROUP, &meta).unwrap();
-    (0..3).for_each(|number| receiver.accept(from.chunk(GROUP, meta.id, number).unwrap()).unwrap());
+    (0..2).for_each(|number| receiver.accept(from.chunk(GROUP, meta.id, number).unwrap()).unwrap());
     to.remove_group(GROUP).unwrap();
+    receiver.accept(from.chunk(GROUP, meta.id, 2).unwrap()).unwrap();
     drop(receiver);
     assert_eq!((node.0.files().len(), to.stats().blob_file_bytes), (0, 0));
     assert_holds(&to, &record(&to, 2, &[1]).unwrap(), &[1]);
@@ -467,5 +468,30 @@ fn a_build_replaces_a_file_that_cannot_be_opened() {
     std::fs::remove_file(&file).unwrap();
     std::os::unix::fs::symlink(&file, &file).unwrap();
     let meta = record(&manager, 3, &[1]).unwrap();
+    assert_eq!(manager.stats().damaged, 1);
     assert_holds(&open(), &meta, &[1]);
+}
+
+#[test]
+fn a_purge_removes_older_whole_damaged_and_partial_snapshots_too() {
+    let node = Node::default();
+    let manager = node.start();
+    let whole = |manager: &SnapshotManager, index| {
+        let mut parts = state(&[index]);
+        manager.build(GROUP, &capture(index), &mut SnapshotCursor::new(&mut parts)).unwrap()
+    };
+    let damaged = whole(&manager, 2);
+    node.spoil((node.0.files().into_keys().next().unwrap(), 0));
+    manager.chunk(GROUP, damaged.id, 1).unwrap_err();
+    let (from, offered) = peer(3, &[3]);
+    fetch((&from, &manager), &offered, 1).unwrap();
+    let reader = manager.open_source(GROUP, whole(&manager, 4).id);
+    let newest = whole(&manager, 5);
+    manager.purge_blobs(GROUP);
+    manager.retain(GROUP, newest.id);
+    assert!(manager.is_purging(GROUP));
+    drop(reader);
+    manager.remove_old(GROUP);
+    assert_eq!((node.0.files().len(), manager.is_purging(GROUP)), (2, false));
+    assert_holds(&node.start(), &newest, &[5]);
 }

@@ -101,6 +101,8 @@ pub(crate) struct Snapshots {
 
 const IDLE: Duration = Duration::from_hours(1);
 
+const PURGE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Maximum number of concurrent fetches. A node that lacks the snapshots of thousands of groups
 /// fetches a few at a time, which leaves capacity for the messages of the other groups.
 const FETCHES_MAX: usize = 4;
@@ -167,7 +169,7 @@ impl Worker {
         // The frozen states, with the time at which each is written.
         let mut waiting: Vec<(Time, Build)> = Vec::new();
         let (mut wanted, mut fetching) = (VecDeque::new(), 0);
-        let (mut patience, mut damaged) = (BTreeMap::new(), 0);
+        let (mut patience, mut purges, mut damaged) = (BTreeMap::new(), BTreeMap::new(), 0);
         loop {
             while fetching < FETCHES_MAX
                 && let Some((fetch, to)) = wanted.pop_front()
@@ -181,7 +183,10 @@ impl Worker {
                 self.build(build, patience);
                 self.log_damage(&mut damaged);
             }
-            let next = waiting.iter().map(|(at, _)| *at).min();
+            for (group, _) in purges.extract_if(.., |_, at| *at <= now) {
+                self.jobs.submit(Job::RemoveOld(group));
+            }
+            let next = waiting.iter().map(|(at, _)| at).chain(purges.values()).min();
             let wait = next.map_or(IDLE, |at| at.since(self.clock.now()));
             self.jobs.0.take(&mut jobs, wait);
             for job in jobs.drain(..) {
@@ -203,7 +208,7 @@ impl Worker {
                         waiting.iter_mut().filter(own).for_each(|(at, _)| *at = now);
                     }
                     Job::Slow(group, took) => drop(patience.insert(group, 2 * took)),
-                    Job::RemoveOld(group) => self.remove_old(group),
+                    Job::RemoveOld(group) => self.remove_old(group, &mut purges),
                     Job::RemoveGroup(group, answer) => {
                         waiting.retain(|(_, build)| build.to.id != group);
                         patience.remove(&group);
@@ -217,14 +222,16 @@ impl Worker {
         }
     }
 
-    /// Frees space in steps, between which the other jobs get their turn.
-    fn remove_old(&self, group: GroupId) {
+    /// Frees space in steps, between which the other jobs get their turn. A purge that has to wait
+    /// for a reader is noted with the time of its next attempt.
+    fn remove_old(&self, group: GroupId, purges: &mut BTreeMap<GroupId, Time>) {
         let was_purging = self.manager.is_purging(group);
         match self.manager.remove_some_old(group) {
             Ok(true) => self.jobs.submit(Job::RemoveOld(group)),
-            Ok(false) if was_purging && !self.manager.is_purging(group) => {
-                tracing::info!(%group, "the deleted blobs are erased");
+            Ok(false) if self.manager.is_purging(group) => {
+                purges.insert(group, self.clock.now().after(PURGE_INTERVAL));
             }
+            Ok(false) if was_purging => tracing::info!(%group, "the deleted blobs are erased"),
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "cannot free old blobs before the next snapshot"),
         }

@@ -100,12 +100,7 @@ impl Maintenance for Api {
             raft.compact_log();
         }
         if self.0.config.has_incremental_snapshots {
-            tokio::spawn(async move {
-                // A member that is behind has to apply the compaction first, if it has a quorum.
-                _ = raft.barrier(raft_runtime::Consistency::Linearizable).await;
-                // The runtime logs why a snapshot has failed.
-                raft.snapshot().await.map(|_| raft.purge_blobs())
-            });
+            tokio::spawn(crate::member::incremental_snapshots::erase_deleted_values(raft));
         }
         // The answer of etcd has no header.
         Ok(Response::new(pb::DefragmentResponse { header: None }))

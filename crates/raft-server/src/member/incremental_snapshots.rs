@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raft_runtime::{Consistency, Raft, ReadError};
 use tokio::time::{Instant, sleep};
 
 use crate::member::Member;
@@ -89,16 +90,36 @@ pub(crate) async fn follow(member: Arc<Member>) {
         if (sizes.needs_snapshot(is_incremental) || stats.damaged > damaged)
             && Instant::now() >= not_before
             && member.raft.catch_up_progress().is_none()
-            && take_snapshot(&member).await
+            && let Some(is_taken) = take_snapshot(&member).await
         {
-            (not_before, damaged) = (Instant::now() + PAUSE, stats.damaged);
+            not_before = Instant::now() + PAUSE;
+            damaged = if is_taken { stats.damaged } else { damaged };
         }
         sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Returns `false` if the member did not get as far as to try.
-async fn take_snapshot(member: &Member) -> bool {
+/// The work of `defrag`. It waits for a quorum, because a member that is behind would keep the
+/// values of a compaction that it has not applied.
+pub(crate) async fn erase_deleted_values(raft: Raft) {
+    let mut has_warned = false;
+    while let Err(error) = raft.barrier(Consistency::Linearizable).await {
+        if error == ReadError::Stopped {
+            return;
+        }
+        if !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(%error, "defrag waits until this member has caught up with a quorum");
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+    // The runtime logs why a snapshot has failed.
+    if raft.snapshot().await.is_ok() {
+        raft.purge_blobs();
+    }
+}
+
+/// Returns whether it was taken; `None` if the member did not get as far as to try.
+async fn take_snapshot(member: &Member) -> Option<bool> {
     // A snapshot needs an entry after the last one. This one clears a flag that is never set.
     let nothing = ClusterFlag::Downgrade { version: String::new() };
     let has_entry = member.clear_flag(&nothing).await.is_ok();
@@ -107,12 +128,9 @@ async fn take_snapshot(member: &Member) -> bool {
     let covered = member.raft.metrics().snapshots().newest.map(|it| it.last_included.index);
     let is_ahead = Some(member.raft.applied_index()) > covered;
     if !has_entry && (!is_ahead || member.raft.catch_up_progress().is_some()) {
-        return false;
+        return None;
     }
-    if let Err(error) = member.raft.snapshot().await {
-        tracing::warn!(%error, "cannot take an early snapshot");
-    }
-    true
+    Some(member.raft.snapshot().await.is_ok())
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ pub use self::id::{blob_id, read_blob};
 pub(super) use self::list::{BlobList, ListEncoder, ListMeta};
 pub(super) use self::read::BlobReader;
 use self::sweep::LastFetch;
+use super::files::failed;
 use crate::disk::Disk;
 
 /// A file is closed at this size.
@@ -43,6 +44,8 @@ pub(super) struct Blobs {
     next_file: AtomicU64,
     /// The size of all files. Metrics read it without waiting for a sweep.
     stored_bytes: AtomicU64,
+    /// The number of blobs that an error of the disk has made suspect.
+    pub(super) unreadable: AtomicU64,
     groups: Mutex<BTreeMap<GroupId, Stock>>,
 }
 
@@ -93,8 +96,16 @@ impl Stock {
 
 impl Blobs {
     pub(super) fn new(disk: Arc<dyn Disk>, directory: PathBuf) -> Self {
-        let (next_file, stored_bytes, groups) = Default::default();
-        Self { disk, directory, file_bytes: FILE_BYTES.into(), next_file, stored_bytes, groups }
+        let (next_file, stored_bytes, unreadable, groups) = Default::default();
+        Self {
+            disk,
+            directory,
+            file_bytes: FILE_BYTES.into(),
+            next_file,
+            stored_bytes,
+            unreadable,
+            groups,
+        }
     }
 
     /// Takes over a file of an earlier process, if it is one of blobs.
@@ -105,7 +116,8 @@ impl Blobs {
     pub(super) fn load(&self, path: &Path) -> Result<(), SnapshotError> {
         let Some((group, number)) = file::parse_name(path) else { return Ok(()) };
         self.next_file.fetch_max(number.saturating_add(1), Ordering::Relaxed);
-        let table = self.open(group, number).and_then(|file| file::read_table(&*file, path));
+        let table = self.open(group, number).map_err(|error| failed("open", path, &error));
+        let table = table.and_then(|file| file::read_table(&*file, path));
         let (rows, bytes) = table.as_ref().map_or((&[][..], 0), |(rows, bytes)| (rows, *bytes));
         self.add_file(group, number, rows, bytes);
         table.map(drop)

@@ -35,7 +35,8 @@ impl SnapshotManager {
         out: &mut Vec<u8>,
     ) -> Result<(), SnapshotError> {
         let read = ids.iter().try_for_each(|id| reader.read(&self.blobs, *id, out));
-        read.map_err(|error| self.unpublish_if_damaged(published, error))
+        read.inspect_err(|error| self.state().stats.last_error = Some(error.to_string()))
+            .map_err(|error| self.unpublish_if_damaged(published, error))
     }
 
     /// No longer lists a snapshot that is damaged, so that a fetch or a build may replace it.

@@ -42,7 +42,7 @@ pub struct SnapshotStats {
     pub removed: u64,
     /// Failed builds and fetches.
     pub failed: u64,
-    /// Snapshots and files of blobs that were found damaged, at the start or when they were read.
+    /// Snapshots and blobs that were found damaged, at the start or when they were read.
     pub damaged: u64,
     /// The last error of a build or a fetch, or the last damage found.
     pub last_error: Option<String>,

@@ -173,3 +173,19 @@ async fn defrag_erases_a_deleted_value_from_the_files() {
     cluster.log(0).wait_for(from, "the deleted blobs are erased").await;
     assert!(has(&value(7, 1)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn defrag_reports_nothing_as_erased_before_the_member_has_a_quorum() {
+    let mut cluster = Cluster::start(Settings {
+        members: 2,
+        flags: vec![FLAG.to_owned()],
+        ..Settings::default()
+    })
+    .await;
+    cluster.kill(1).await;
+    cluster.client(0).defragment(pb::DefragmentRequest {}).await.unwrap();
+    cluster.log(0).wait_for(0, "defrag waits").await;
+    assert!(!cluster.log(0).lines().iter().any(|line| line.contains("are erased")));
+    cluster.launch(1);
+    cluster.log(0).wait_for(0, "are erased").await;
+}

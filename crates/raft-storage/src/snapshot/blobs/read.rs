@@ -1,6 +1,8 @@
 //! Reads blobs: for a state machine or a peer, and to find damage before they are needed.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use raft_core::{BlobId, GroupId, SnapshotError};
 
@@ -13,8 +15,12 @@ use crate::snapshot::files::{checksum, failed};
 /// Each build reads as much as this many full files, to find rot while the state has the bytes.
 const SCRUBBED_FILES: u64 = 2;
 
-/// `ENFILE` and `EMFILE`, for which the standard library has no stable name.
-const TOO_MANY_FILES: [i32; 2] = [23, 24];
+/// Whether the process has run out of memory or open files, which says nothing of any one file.
+fn is_of_limit(error: &io::Error) -> bool {
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    error.kind() == ErrorKind::OutOfMemory || matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
+}
 
 impl Stock {
     /// Takes the next files of the round, of at least this size. A round has the files from before
@@ -43,22 +49,8 @@ impl Stock {
 }
 
 impl Blobs {
-    /// Opens a file. The error is [`SnapshotError::Malformed`] unless the process has run out of
-    /// memory or open files, which says nothing of this one.
-    pub(super) fn open(
-        &self,
-        group: GroupId,
-        file: u64,
-    ) -> Result<Box<dyn DiskFile>, SnapshotError> {
-        let path = self.path(group, file);
-        self.disk.open(&path, OpenMode::Read).map_err(|error| {
-            let is_of_limit = error.kind() == ErrorKind::OutOfMemory
-                || error.raw_os_error().is_some_and(|code| TOO_MANY_FILES.contains(&code));
-            if is_of_limit {
-                return failed("open", &path, &error);
-            }
-            SnapshotError::Malformed(format!("{}: {error}", path.display()))
-        })
+    pub(super) fn open(&self, group: GroupId, file: u64) -> io::Result<Box<dyn DiskFile>> {
+        self.disk.open(&self.path(group, file), OpenMode::Read)
     }
 
     /// Reads all blobs of a list from the medium, and tells `progress` the size of each.
@@ -156,24 +148,31 @@ impl BlobReader {
         loop {
             let place = blobs.with(group, |stock| stock.places.get(&id).copied());
             let place = place.ok_or_else(|| blobs.missing(group, id))?;
+            let path = || blobs.path(group, place.file);
             let read = match self.open(blobs, place.file) {
-                Ok(file) => read_at(file, (blobs, group), place, &mut out[start..]),
-                Err(missing @ SnapshotError::Malformed(_)) => Err(missing),
-                Err(passing) => return Err(passing),
+                Ok(file) => read_at(file, path, place, &mut out[start..]),
+                Err(error) if is_of_limit(&error) => return Err(failed("open", &path(), &error)),
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    Err(SnapshotError::Malformed(format!("{}: missing", path().display())))
+                }
+                Err(error) => Err(failed("open", &path(), &error)),
             };
             let Err(error) = read else { return Ok(()) };
             // A sweep may have moved the blob and removed its file during the read.
-            let has_stayed = blobs.with(group, |stock| {
+            let stayed = blobs.with(group, |stock| {
                 let same = stock.places.get_mut(&id).filter(|now| now.file == place.file);
-                same.map(|it| it.is_suspect = true).is_some()
+                same.map(|it| std::mem::replace(&mut it.is_suspect, true))
             });
-            if has_stayed {
+            if let Some(was_suspect) = stayed {
+                // The caller counts damage that is proven. This may be a bad sector.
+                let is_new = !was_suspect && matches!(error, SnapshotError::Io(_));
+                blobs.unreadable.fetch_add(is_new.into(), Ordering::Relaxed);
                 return Err(error);
             }
         }
     }
 
-    fn open(&mut self, blobs: &Blobs, number: u64) -> Result<&dyn DiskFile, SnapshotError> {
+    fn open(&mut self, blobs: &Blobs, number: u64) -> io::Result<&dyn DiskFile> {
         let open = if let Some(open) = self.open.take().filter(|open| open.0 == number) {
             open
         } else {
@@ -190,11 +189,11 @@ impl BlobReader {
 
 fn read_at(
     file: &dyn DiskFile,
-    (blobs, group): (&Blobs, GroupId),
+    path: impl Fn() -> PathBuf,
     place: Place,
     bytes: &mut [u8],
 ) -> Result<(), SnapshotError> {
-    let (path, offset) = (|| blobs.path(group, place.file), place.offset);
+    let offset = place.offset;
     read_exact(file, bytes, offset.into()).map_err(|error| failed("read", &path(), &error))?;
     if checksum(bytes).get() != place.checksum {
         let text =

@@ -106,7 +106,8 @@ impl Blobs {
 
     /// Makes sweeps leave no garbage, until one finds no list of now but the one that is `kept`.
     pub(in crate::snapshot) fn purge(&self, group: GroupId, kept: Option<&Arc<BlobList>>) {
-        self.groups().entry(group).and_modify(|stock| {
+        self.with(group, |stock| {
+            stock.last_fetch = LastFetch::None;
             let is_other = |pin: &&Weak<BlobList>| Some(pin.as_ptr()) != kept.map(Arc::as_ptr);
             stock.purge = Some(stock.pins.iter().filter(is_other).cloned().collect());
         });
@@ -135,6 +136,7 @@ impl Blobs {
         self: &Arc<Self>,
         group: GroupId,
         copies: bool,
+        has_older_snapshots: bool,
     ) -> Result<bool, SnapshotError> {
         let mut groups = self.groups();
         let known =
@@ -143,7 +145,7 @@ impl Blobs {
         let purge = stock.purge.clone();
         let is_unlisted = purge.iter().flatten().all(|pin| pin.strong_count() == 0);
         let usage = stock.drop_garbage();
-        let ends_purge = is_unlisted && usage.len() == stock.files.len();
+        let ends_purge = is_unlisted && !has_older_snapshots && usage.len() == stock.files.len();
         drop(groups);
         let (dead, alive): (Vec<_>, Vec<_>) = usage.into_iter().partition(|usage| usage.live == 0);
         dead.iter().try_for_each(|usage| self.remove_file(group, usage))?;
