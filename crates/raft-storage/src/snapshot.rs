@@ -183,6 +183,8 @@ impl SnapshotManager {
             }
         }
         for (group, meta) in kept {
+            // A group that fails to start never calls `retain`.
+            manager.state().named.insert(group, meta.id);
             manager.note_missing_manifest(
                 name(group, meta.last_included.index.get(), meta.id),
                 (group, meta.id),

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::{
-    Blob, Chunk, ChunkSink as _, ChunkStore as _, GroupId, InMemoryStateMachine, SnapshotCursor,
-    SnapshotError, SnapshotMeta, SnapshotPart, SnapshotParts, SnapshotSource as _,
+    Base, Blob, Chunk, ChunkSink as _, ChunkStore as _, GroupId, InMemoryStateMachine, Persist,
+    SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotPart, SnapshotParts, SnapshotSource as _,
 };
 use raft_storage::disk::{Disk as _, MemoryDisk, OpenMode};
 use raft_storage::{
@@ -494,4 +494,26 @@ fn a_purge_removes_older_whole_damaged_and_partial_snapshots_too() {
     manager.remove_old(GROUP);
     assert_eq!((node.0.files().len(), manager.is_purging(GROUP)), (2, false));
     assert_holds(&node.start(), &newest, &[5]);
+}
+
+#[test]
+fn builds_for_a_group_that_has_not_started_leave_the_snapshot_of_its_log_alone() {
+    for is_damaged in [false, true] {
+        let node = Node::default();
+        let mut storage = support::open(&node.0, 1, support::small(Alignment::Page)).unwrap();
+        storage.initialize(support::identity(1)).unwrap();
+        let manager = storage.snapshots().unwrap().with_blob_file_bytes(FILE_BYTES);
+        let meta = manager.build(GROUP, &capture(2), &mut state(&numbers(0..8))).unwrap();
+        let base = Some(Base::Installed(meta.clone()));
+        let write = Persist::unnumbered(support::state(1, 1, 2), base, Vec::new());
+        storage.persist(&[(GROUP, write)]).unwrap();
+        if is_damaged {
+            node.0.remove(&node.find(0).unwrap().0).unwrap();
+        }
+        let manager = storage.snapshots().unwrap();
+        let mut failing = SnapshotParts::new(std::iter::once(Err(SnapshotError::Gone)));
+        manager.build(GROUP, &capture(3), &mut failing).unwrap_err();
+        (4..7).for_each(|index| drop(manager.build(GROUP, &capture(index), &mut state(&[]))));
+        assert!(node.find(7).is_some() && manager.list_of(GROUP).contains(&meta) != is_damaged);
+    }
 }

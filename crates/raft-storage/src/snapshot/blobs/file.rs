@@ -186,7 +186,7 @@ impl Draft {
 impl Drop for Draft {
     fn drop(&mut self) {
         if !self.is_closed {
-            // The disk may be full. If this fails, the next start or sweep removes the file.
+            // The disk may be full. If this fails, the next start finds the file.
             let _ = self.disk.remove(&self.path);
         }
     }
