@@ -91,6 +91,8 @@ struct State {
     damaged: BTreeMap<String, String>,
     /// The blobs of snapshots that were found damaged, which stay while a log names them.
     damaged_lists: BTreeMap<(GroupId, SnapshotId), Option<Arc<BlobList>>>,
+    /// The groups that have old files which could not be removed.
+    unremoved: BTreeSet<GroupId>,
     /// The progress of the last fetch of each group.
     incoming: BTreeMap<GroupId, Incoming>,
     stats: SnapshotStats,
@@ -365,8 +367,9 @@ impl SnapshotManager {
     pub fn remove_some_old(&self, group: GroupId) -> Result<bool, SnapshotError> {
         let names = self.names();
         self.prune(group, &names);
-        self.remove_outrun(group, &names)?;
-        self.sweep_blobs(group, true, &names)
+        let removed = self.remove_outrun(group, &names);
+        let has_more = self.sweep_blobs(group, true, &names)?;
+        removed.map(|()| has_more)
     }
 
     /// Makes [`remove_old`](Self::remove_old) copy whatever it takes, until no blob is left that is
@@ -404,11 +407,12 @@ impl SnapshotManager {
         };
         let are_lists_known =
             state.named.get(&group).is_none_or(is_listed) && !names.building.contains(&group);
+        let has_leftovers = state.unremoved.contains(&group);
         drop(state);
         if !are_lists_known {
             return Ok(false);
         }
-        let swept = self.blobs.sweep(group, copies, self.list_of(group).len() > 1);
+        let swept = self.blobs.sweep(group, copies, has_leftovers || self.list_of(group).len() > 1);
         swept.inspect_err(|error| self.state().note_blob_error(error))
     }
 
@@ -427,6 +431,7 @@ impl SnapshotManager {
         state.published.retain(|(of, _), _| *of != group);
         state.damaged_lists.retain(|(of, _), _| *of != group);
         state.named.remove(&group);
+        state.unremoved.remove(&group);
         state.built.remove(&group);
         state.fetched.remove(&group);
         state.incoming.remove(&group);
@@ -563,9 +568,12 @@ impl SnapshotManager {
         // manifest without data would be accepted.
         let manifests =
             gone.iter().all(|name| self.disk.remove(&self.path(name, "manifest")).is_ok());
-        if manifests && self.disk.sync_directory(&self.directory).is_ok() {
-            for name in gone {
-                let _ = self.disk.remove_large(&self.path(&name, "data"));
+        let is_durable = manifests && self.disk.sync_directory(&self.directory).is_ok();
+        for name in gone {
+            if !is_durable || self.disk.remove_large(&self.path(&name, "data")).is_err() {
+                // `remove_outrun` tries again.
+                let why = format!("{}: it is being removed", self.path(&name, "data").display());
+                self.state().damaged.insert(name, why);
             }
         }
     }
@@ -585,12 +593,12 @@ impl SnapshotManager {
         // Names of a group sort by index.
         let earlier =
             name(group, 0, SnapshotId::default())..name(group, named, SnapshotId::default());
-        let gone: Vec<_> =
-            state.damaged.extract_if(earlier.clone(), |_, _| true).map(|it| it.0).collect();
-        drop(state);
+        let gone: Vec<_> = state.damaged.range(earlier.clone()).map(|it| it.0.clone()).collect();
         if gone.is_empty() && !is_purging {
             return Ok(());
         }
+        state.unremoved.insert(group);
+        drop(state);
         let is_gone = |path: &&PathBuf| {
             let file = path.file_name().and_then(|file| file.to_str()?.split_once('.'));
             file.is_some_and(|(name, ending)| {
@@ -599,7 +607,11 @@ impl SnapshotManager {
             })
         };
         // A manifest sorts behind its data, and goes first.
-        self.list()?.iter().rev().filter(is_gone).try_for_each(|path| self.remove(path))
+        self.list()?.iter().rev().filter(is_gone).try_for_each(|path| self.remove(path))?;
+        let mut state = self.state();
+        state.damaged.retain(|name, _| !gone.contains(name));
+        state.unremoved.remove(&group);
+        Ok(())
     }
 
     /// Replaces the stored [`Effects`](crate::Effects) of a group. A crash may tear them.

@@ -517,3 +517,30 @@ fn builds_for_a_group_that_has_not_started_leave_the_snapshot_of_its_log_alone()
         assert!(node.find(7).is_some() && manager.list_of(GROUP).contains(&meta) != is_damaged);
     }
 }
+
+#[test]
+fn one_build_replaces_all_damaged_blobs_of_a_file_in_which_a_read_has_found_one() {
+    let (node, values) = (Node::default(), numbers(0..24));
+    let manager = node.start();
+    let meta = record(&manager, 2, &values).unwrap();
+    [12, 13, 15].into_iter().for_each(|number| node.spoil(node.find(number).unwrap()));
+    manager.chunk(GROUP, meta.id, 2 + 6).unwrap_err();
+    assert_holds(&manager, &record(&manager, 6, &values).unwrap(), &values);
+}
+
+#[test]
+fn a_purge_waits_for_a_snapshot_that_could_not_be_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let manager = SnapshotManager::open(directory.path()).unwrap();
+    record(&manager, 2, &[1]).unwrap();
+    let files = || std::fs::read_dir(&directory).unwrap().map(|it| it.unwrap().path());
+    let manifest = files().find(|it| it.extension().is_some_and(|it| it == "manifest")).unwrap();
+    std::fs::remove_file(&manifest).unwrap();
+    std::fs::create_dir(&manifest).unwrap();
+    record(&manager, 3, &[2]).unwrap();
+    manager.purge_blobs(GROUP);
+    assert!(manager.remove_some_old(GROUP).is_err() && manager.is_purging(GROUP));
+    std::fs::remove_dir(&manifest).unwrap();
+    manager.remove_old(GROUP);
+    assert_eq!((files().count(), manager.is_purging(GROUP)), (3, false));
+}

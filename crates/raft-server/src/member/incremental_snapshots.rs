@@ -112,9 +112,9 @@ pub(crate) async fn erase_deleted_values(raft: Raft) {
         }
         sleep(CHECK_INTERVAL).await;
     }
-    // The runtime logs why a snapshot has failed.
-    if raft.snapshot().await.is_ok() {
-        raft.purge_blobs();
+    match raft.snapshot().await {
+        Ok(_) => raft.purge_blobs(),
+        Err(error) => tracing::warn!(%error, "defrag has erased nothing; repeat it"),
     }
 }
 

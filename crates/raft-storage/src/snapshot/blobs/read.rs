@@ -1,5 +1,6 @@
 //! Reads blobs: for a state machine or a peer, and to find damage before they are needed.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -73,7 +74,8 @@ impl Blobs {
         self.check(group, list)
     }
 
-    /// Reads the next few files in turn, and those that are gone or have changed their length.
+    /// Reads the next few files in turn, those that are gone or have changed their length, and
+    /// those with a suspect blob, whose neighbours may be damaged too.
     ///
     /// # Errors
     ///
@@ -88,7 +90,11 @@ impl Blobs {
             self.with(group, |stock| (stock.next_to_scrub(bytes, start), stock.files.clone()));
         let length = |file| self.open(group, file).ok()?.bytes().ok();
         chosen.extend(files.into_iter().filter(|it| length(it.0) != Some(it.1)).map(|it| it.0));
-        let blobs = self.with(group, |stock| stock.in_files(|file| chosen.contains(&file)));
+        let blobs = self.with(group, |stock| {
+            chosen.extend(stock.places.values().filter(|it| it.is_suspect).map(|it| it.file));
+            let chosen = BTreeSet::from_iter(chosen);
+            stock.in_files(|file| chosen.contains(&file))
+        });
         self.read_back(group, &blobs, drop)
     }
 

@@ -155,7 +155,9 @@ impl Blobs {
         // A tight disk gets each copy in a file of its own, which would join nothing.
         let full_bytes = if self.is_tight() { 0 } else { self.file_bytes() };
         let has_more = self.copy(group, to_copy(alive, full_bytes, purge.is_some()))?;
-        if ends_purge && !has_more {
+        if purge.is_some() && ends_purge && !has_more {
+            let synced = self.disk.sync_directory(&self.directory);
+            synced.map_err(|error| failed("sync", &self.directory, &error))?;
             // A purge that has begun in the meantime goes on.
             let is_done = |now: &mut Vec<Weak<BlobList>>| {
                 purge.is_some_and(|it| it.iter().map(Weak::as_ptr).eq(now.iter().map(Weak::as_ptr)))
