@@ -523,7 +523,9 @@ fn one_build_replaces_all_damaged_blobs_of_a_file_in_which_a_read_has_found_one(
     let (node, values) = (Node::default(), numbers(0..24));
     let manager = node.start();
     let meta = record(&manager, 2, &values).unwrap();
-    [12, 13, 15].into_iter().for_each(|number| node.spoil(node.find(number).unwrap()));
+    for number in [12, 13, 15] {
+        node.spoil(node.find(number).unwrap());
+    }
     manager.chunk(GROUP, meta.id, 2 + 6).unwrap_err();
     assert_holds(&manager, &record(&manager, 6, &values).unwrap(), &values);
 }
