@@ -81,7 +81,7 @@ impl Stage {
         };
         if let Workload::Server(_) = plan.workload {
             settings.is_grown = plan.seed % 2 == 1;
-            settings.flags.push(format!("--incremental-snapshots={}", plan.seed % 8 != 2));
+            settings.flags.push(format!("--incremental-snapshots={}", plan.seed % 4 != 2));
             settings.flags.extend(SELF_OPERATION.map(str::to_owned));
             settings.flags.push(format!("--backup-url={}", dir.path().join(BACKUPS).display()));
         }
