@@ -3,7 +3,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +14,21 @@ use crate::driver::snapshot_thread::GroupQueue;
 use crate::lock::Mutex;
 use crate::shared::input::{Input, panic_message};
 
-type Parts = Receiver<Result<Option<SnapshotPart>, SnapshotError>>;
+type Part = Result<Option<SnapshotPart>, SnapshotError>;
+
+/// So many parts are encoded ahead, so that the threads need not take turns for each blob. Only one
+/// of them is large.
+const PARTS_AHEAD: usize = 64;
+
+fn is_large(part: &Part) -> bool {
+    matches!(part, Ok(Some(SnapshotPart::Bytes(bytes))) if bytes.len() > 16 << 10)
+}
+
+struct Parts {
+    all: Receiver<Part>,
+    /// It has a message while a large part waits.
+    large: Receiver<()>,
+}
 
 pub(crate) struct IsolatedSource {
     /// `None` once a part was late.
@@ -30,21 +44,22 @@ struct Isolation {
     patience: Duration,
     /// Where the one that took longer will arrive, because its code is still at work.
     late: Mutex<Option<Parts>>,
+    /// The job that reads blobs, from the first one on.
+    reader: Mutex<Option<(Sender<Blob>, Option<Parts>)>>,
 }
 
 impl Isolation {
     /// Sends the results of `next` until one is the last. If it panics, the group stops.
-    fn start(
-        &self,
-        mut next: impl FnMut() -> Result<Option<SnapshotPart>, SnapshotError> + Send + 'static,
-    ) -> Parts {
-        let ((sender, parts), group) = (mpsc::sync_channel(1), self.group.clone());
+    fn start(&self, mut next: impl FnMut() -> Part + Send + 'static) -> Parts {
+        let ((sender, all), group) = (mpsc::sync_channel(PARTS_AHEAD), self.group.clone());
+        let (turn, large) = mpsc::sync_channel(1);
         self.pool.run(move || {
             let read = AssertUnwindSafe(move || {
                 loop {
                     let part = next();
                     let is_last = !matches!(part, Ok(Some(_)));
-                    if sender.send(part).is_err() || is_last {
+                    let has_turn = !is_large(&part) || turn.send(()).is_ok();
+                    if !has_turn || sender.send(part).is_err() || is_last {
                         break;
                     }
                 }
@@ -56,11 +71,13 @@ impl Isolation {
                 group.inputs.push(Input::Panicked("apply", message));
             }
         });
-        parts
+        Parts { all, large }
     }
 
-    fn receive(&self, parts: &mut Option<Parts>) -> Result<Option<SnapshotPart>, SnapshotError> {
-        let received = parts.as_ref().map(|parts| parts.recv_timeout(self.patience));
+    fn receive(&self, parts: &mut Option<Parts>) -> Part {
+        let received = parts.as_ref().map(|Parts { all, large }| {
+            all.recv_timeout(self.patience).inspect(|it| _ = is_large(it).then(|| large.recv()))
+        });
         received.unwrap_or(Err(RecvTimeoutError::Disconnected)).unwrap_or_else(|error| {
             Err(SnapshotError::Io(if error == RecvTimeoutError::Timeout {
                 *self.late.lock() = parts.take();
@@ -72,9 +89,17 @@ impl Isolation {
     }
 
     fn read(&self, blob: Blob) -> Result<Bytes, SnapshotError> {
-        let mut blob = Some(blob);
-        let read = move || blob.take().map(|it| it.read().map(SnapshotPart::Bytes)).transpose();
-        self.receive(&mut Some(self.start(read)))?.ok_or(SnapshotError::Gone)?.read()
+        let mut reader = self.reader.lock();
+        let (blobs, parts) = reader.get_or_insert_with(|| {
+            let (blobs, wanted) = mpsc::channel();
+            let read = |blob: Blob| blob.read().map(SnapshotPart::Bytes);
+            (blobs, Some(self.start(move || wanted.recv().ok().map(read).transpose())))
+        });
+        // If the job has ended, its parts say why.
+        let _ = blobs.send(blob);
+        let read = self.receive(parts);
+        drop(reader);
+        read?.ok_or(SnapshotError::Gone)?.read()
     }
 }
 
@@ -86,7 +111,8 @@ impl IsolatedSource {
         pool: &Pool,
         patience: Duration,
     ) -> Self {
-        let isolation = Isolation { group, pool: pool.clone(), patience, late: Mutex::new(None) };
+        let (late, reader) = (Mutex::new(None), Mutex::new(None));
+        let isolation = Isolation { group, pool: pool.clone(), patience, late, reader };
         let parts = Some(isolation.start(move || source.next_part()));
         Self { parts, isolation: Arc::new(isolation) }
     }
@@ -98,7 +124,7 @@ impl IsolatedSource {
     /// Waits for what was late, which may take for ever.
     pub(crate) fn wait(self) {
         let late = self.isolation.late.lock().take();
-        drop(late.map(|late| late.recv()));
+        drop(late.map(|late| late.all.recv()));
     }
 }
 
@@ -107,7 +133,7 @@ impl SnapshotSource for IsolatedSource {
         self.next_part()?.map(SnapshotPart::read).transpose()
     }
 
-    fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
+    fn next_part(&mut self) -> Part {
         Ok(self.isolation.receive(&mut self.parts)?.map(|part| match part {
             SnapshotPart::Bytes(_) => part,
             SnapshotPart::Blob(blob) => {
