@@ -9,7 +9,10 @@ use std::panic;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use raft_core::{Checksum, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
+use raft_core::{
+    Blob, Checksum, EntryId, FatalError, SnapshotError, SnapshotPart, SnapshotParts,
+    SnapshotSource, StateMachine,
+};
 use raft_sim::model::Model;
 use raft_sim::{Bytes, Choices, Config, LastCommand, Plan, Request, Site, Workload, check};
 
@@ -28,6 +31,8 @@ enum Flaw {
     SnapshotForgetsUnseen,
     /// Its snapshot does not restore.
     SnapshotIsMalformed,
+    /// Its snapshot gives a blob the id of other bytes.
+    BlobHasWrongId,
     /// A restore adds to what is there.
     RestoreAdds,
     /// Reads count, so what a node keeps depends on which of them it served.
@@ -86,6 +91,7 @@ impl StateMachine for List {
             | Flaw::SnapshotForgets
             | Flaw::SnapshotForgetsUnseen
             | Flaw::SnapshotIsMalformed
+            | Flaw::BlobHasWrongId
             | Flaw::RestoreAdds
             | Flaw::ReadsLag
             | Flaw::Halts => {}
@@ -102,7 +108,12 @@ impl StateMachine for List {
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
-        Ok(Box::new(Some(Bytes::from(self.frozen()))))
+        let frozen = Bytes::from(self.frozen());
+        if self.flaw == Flaw::BlobHasWrongId {
+            let blob = Blob::new(raft_storage::blob_id(b"other"), 0, || Ok(frozen));
+            return Ok(Box::new(SnapshotParts::new(std::iter::once(Ok(SnapshotPart::Blob(blob))))));
+        }
+        Ok(Box::new(Some(frozen)))
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
@@ -263,6 +274,12 @@ fn a_snapshot_that_forgets_a_field_is_reported_without_a_digest_too() {
 fn a_snapshot_that_does_not_restore_is_reported_with_the_error() {
     let cause = "a snapshot was taken that cannot be restored: malformed snapshot: a count of";
     assert_contains(&report(Flaw::SnapshotIsMalformed), &["✗ snapshots · seed ", cause]);
+}
+
+#[test]
+fn a_blob_with_the_id_of_other_bytes_is_reported() {
+    let remedy = "give it the `blob_id` of its bytes";
+    assert_contains(&report(Flaw::BlobHasWrongId), &["✗ snapshots · seed ", remedy]);
 }
 
 /// A restore replaces everything, whatever was there.
