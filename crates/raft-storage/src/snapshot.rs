@@ -31,10 +31,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use raft_core::{GroupId, SnapshotError, SnapshotId, SnapshotMeta, SnapshotSource, Time};
+use raft_core::{GroupId, Index, SnapshotError, SnapshotId, SnapshotMeta, SnapshotSource, Time};
 
 pub use self::ahead::read_ahead;
-use self::blobs::{BlobList, Blobs};
+use self::blobs::{BlobList, Blobs, Sweep};
 pub use self::blobs::{blob_id, read_blob};
 pub use self::compression::SnapshotCompression;
 pub(crate) use self::files::Cache;
@@ -118,8 +118,12 @@ impl Published {
         Self { id, manifest: Arc::new(manifest), bytes, list, at: None, is_in_use: false }
     }
 
+    fn index(&self) -> Index {
+        self.manifest.last_included.index
+    }
+
     fn name(&self) -> String {
-        name(self.manifest.group, self.manifest.last_included.index.get(), self.id)
+        name(self.manifest.group, self.index().get(), self.id)
     }
 
     fn blob_bytes(&self) -> u64 {
@@ -264,7 +268,7 @@ impl SnapshotManager {
     pub fn stats(&self) -> SnapshotStats {
         let state = self.state();
         let held = || state.published.values().map(|published| &published.manifest);
-        let newest = state.published.values().max_by_key(|held| held.manifest.last_included.index);
+        let newest = state.published.values().max_by_key(|held| held.index());
         SnapshotStats {
             count: state.published.len() as u64,
             bytes: held().map(|manifest| manifest.data_bytes()).sum(),
@@ -347,9 +351,7 @@ impl SnapshotManager {
         let State { published, named, built, fetched, damaged_lists, .. } = &mut *state;
         named.insert(group, id);
         damaged_lists.retain(|key, _| key.0 != group || key.1 == id);
-        let index = |id: SnapshotId| {
-            published.get(&(group, id)).map(|held| held.manifest.last_included.index)
-        };
+        let index = |id: SnapshotId| published.get(&(group, id)).map(Published::index);
         for awaited in [built, fetched] {
             if awaited.get(&group).is_some_and(|awaited| index(*awaited) <= index(id)) {
                 awaited.remove(&group);
@@ -368,7 +370,9 @@ impl SnapshotManager {
         let names = self.names();
         self.prune(group, &names);
         let removed = self.remove_outrun(group, &names);
-        let has_more = self.sweep_blobs(group, true, &names)?;
+        let has_older = self.state().unremoved.contains(&group) || self.list_of(group).len() > 1;
+        let sweep = if has_older { Sweep::Copies } else { Sweep::EndsPurge };
+        let has_more = self.sweep_blobs(group, sweep, &names)?;
         removed.map(|()| has_more)
     }
 
@@ -376,9 +380,8 @@ impl SnapshotManager {
     /// only of the snapshots before the newest of now.
     #[doc(hidden)]
     pub fn purge_blobs(&self, group: GroupId) {
-        let newest = self.list_of(group).pop();
-        let kept = newest.and_then(|it| self.state().published.get(&(group, it.id))?.list.clone());
-        self.blobs.purge(group, kept.as_ref());
+        let (_names, newest) = (self.names(), self.list_of(group).pop());
+        self.blobs.purge(group, newest.map_or(Index::ZERO, |it| it.last_included.index));
     }
 
     /// Whether [`purge_blobs`](Self::purge_blobs) has not finished yet.
@@ -396,7 +399,7 @@ impl SnapshotManager {
     fn sweep_blobs(
         &self,
         group: GroupId,
-        copies: bool,
+        sweep: Sweep,
         names: &MutexGuard<'_, Names>,
     ) -> Result<bool, SnapshotError> {
         // The list of the log's snapshot may be unreadable, and its files may yet be restored.
@@ -407,12 +410,11 @@ impl SnapshotManager {
         };
         let are_lists_known =
             state.named.get(&group).is_none_or(is_listed) && !names.building.contains(&group);
-        let has_leftovers = state.unremoved.contains(&group);
         drop(state);
         if !are_lists_known {
             return Ok(false);
         }
-        let swept = self.blobs.sweep(group, copies, has_leftovers || self.list_of(group).len() > 1);
+        let swept = self.blobs.sweep(group, sweep);
         swept.inspect_err(|error| self.state().note_blob_error(error))
     }
 
@@ -587,7 +589,7 @@ impl SnapshotManager {
     ) -> Result<(), SnapshotError> {
         let (is_purging, mut state) = (self.blobs.is_purging(group), self.state());
         let named = state.named.get(&group).and_then(|id| state.published.get(&(group, *id)));
-        let Some(named) = named.map(|it| it.manifest.last_included.index.get()) else {
+        let Some(named) = named.map(|it| it.index().get()) else {
             return Ok(());
         };
         // Names of a group sort by index.
@@ -681,9 +683,8 @@ impl SnapshotManager {
         if found != expected {
             return Err(format!("{}: {found} bytes, not {expected}", path.display()));
         }
-        let pin = |list| {
-            self.blobs.check(manifest.group, &list).map(|()| self.blobs.pin(manifest.group, list))
-        };
+        let of = (manifest.group, manifest.last_included.index);
+        let pin = |list| self.blobs.check(of.0, &list).map(|()| self.blobs.pin(of, list));
         let list = read_list(file.as_ref(), &path, manifest);
         list.and_then(|list| list.map(pin).transpose()).map_err(|error| match error {
             SnapshotError::Malformed(why) => why,

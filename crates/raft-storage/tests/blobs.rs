@@ -1,5 +1,7 @@
 //! Snapshots with blobs: each is written and sent once, and stays for as long as it is needed.
 
+mod purges;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -202,8 +204,36 @@ fn fetches_that_never_finish_do_not_fill_the_disk() {
         assert_eq!(fetch((&from, &to), &meta, 2 + 4), Ok(8));
         assert!(node.stored_values() <= 16);
     }
-    record(&to, 20, &[1]).unwrap();
+    (20..22).for_each(|index| drop(record(&to, index, &[1]).unwrap()));
     assert_eq!(node.stored_values(), 1);
+}
+
+#[test]
+fn fetched_blobs_survive_a_snapshot_that_was_due_before_the_fetch() {
+    for restarts in [false, true] {
+        let (node, (from, first)) = (Node::default(), peer(5, &numbers(0..20)));
+        let mut to = node.start();
+        assert_eq!(fetch((&from, &to), &first, 2 + 3), Ok(6));
+        for index in [2, 3] {
+            if restarts {
+                to = node.start();
+            }
+            record(&to, index, &[100]).unwrap();
+            assert_eq!(fetch((&from, &to), &first, 1), Ok(2));
+        }
+        let second = record(&from, 6, &numbers(0..22)).unwrap();
+        assert_eq!(fetch((&from, &to), &second, ALL), Ok(12));
+    }
+}
+
+#[test]
+fn a_failed_build_frees_the_blobs_of_a_broken_fetch() {
+    let (node, (from, meta)) = (Node::default(), peer(5, &numbers(0..20)));
+    let to = node.start();
+    fetch((&from, &to), &meta, 2 + 3).unwrap();
+    let mut failing = SnapshotParts::new(std::iter::once(Err(SnapshotError::Gone)));
+    to.build(GROUP, &capture(2), &mut failing).unwrap_err();
+    assert_eq!(node.stored_values(), 0);
 }
 
 #[test]
@@ -392,32 +422,6 @@ fn neither_new_files_nor_restarts_keep_the_scrub_from_an_old_file() {
 }
 
 #[test]
-fn a_start_finishes_a_sweep_and_a_purge_leaves_no_deleted_value() {
-    let (node, kept) = (Node::default(), numbers(1..12));
-    record(&node.start(), 2, &numbers(0..24)).unwrap();
-    let meta = node.start().build(GROUP, &capture(3), &mut state(&numbers(0..12))).unwrap();
-    let manager = node.start();
-    manager.retain(GROUP, meta.id);
-    assert_eq!(node.stored_values(), 12);
-
-    // A peer and a reader have the older snapshot, and the log does not name the newer one yet.
-    manager.chunk(GROUP, meta.id, 0).unwrap();
-    let (reader, intact) = (manager.open_source(GROUP, meta.id), node.find(4));
-    let meta = manager.build(GROUP, &capture(4), &mut state(&kept)).unwrap();
-    manager.purge_blobs(GROUP);
-    manager.remove_old(GROUP);
-    manager.note_base(GROUP, meta.id);
-    assert!(node.find(0).is_some() && manager.is_purging(GROUP));
-    drop(reader);
-    manager.remove_old(GROUP);
-    assert!(!manager.is_purging(GROUP));
-    assert_eq!((node.find(0), node.find(4)), (None, intact));
-    assert_holds(&manager, &meta, &kept);
-    (5..8).for_each(|index| drop(record(&manager, index, &kept[1..]).unwrap()));
-    assert!(node.find(1).is_some(), "the purge has ended");
-}
-
-#[test]
 fn sweeps_go_on_beside_a_damaged_snapshot_of_the_log_unless_its_list_is_unknown() {
     let node = Node::default();
     let manager = node.start();
@@ -429,7 +433,7 @@ fn sweeps_go_on_beside_a_damaged_snapshot_of_the_log_unless_its_list_is_unknown(
         fetch((&from, &manager), &offered, 2 + 2).unwrap();
     }
     assert_eq!(node.stored_values(), 8 + 2 * 4);
-    record(&manager, 9, &[1000]).unwrap();
+    (9..11).for_each(|index| drop(record(&manager, index, &[1000]).unwrap()));
     assert_eq!(node.stored_values(), 1);
 
     let node = Node::default();
@@ -473,30 +477,6 @@ fn a_build_replaces_a_file_that_cannot_be_opened() {
 }
 
 #[test]
-fn a_purge_removes_older_whole_damaged_and_partial_snapshots_too() {
-    let node = Node::default();
-    let manager = node.start();
-    let whole = |manager: &SnapshotManager, index| {
-        let mut parts = state(&[index]);
-        manager.build(GROUP, &capture(index), &mut SnapshotCursor::new(&mut parts)).unwrap()
-    };
-    let damaged = whole(&manager, 2);
-    node.spoil((node.0.files().into_keys().next().unwrap(), 0));
-    manager.chunk(GROUP, damaged.id, 1).unwrap_err();
-    let (from, offered) = peer(3, &[3]);
-    fetch((&from, &manager), &offered, 1).unwrap();
-    let reader = manager.open_source(GROUP, whole(&manager, 4).id);
-    let newest = whole(&manager, 5);
-    manager.purge_blobs(GROUP);
-    manager.retain(GROUP, newest.id);
-    assert!(manager.is_purging(GROUP));
-    drop(reader);
-    manager.remove_old(GROUP);
-    assert_eq!((node.0.files().len(), manager.is_purging(GROUP)), (2, false));
-    assert_holds(&node.start(), &newest, &[5]);
-}
-
-#[test]
 fn builds_for_a_group_that_has_not_started_leave_the_snapshot_of_its_log_alone() {
     for is_damaged in [false, true] {
         let node = Node::default();
@@ -528,21 +508,4 @@ fn one_build_replaces_all_damaged_blobs_of_a_file_in_which_a_read_has_found_one(
     }
     manager.chunk(GROUP, meta.id, 2 + 6).unwrap_err();
     assert_holds(&manager, &record(&manager, 6, &values).unwrap(), &values);
-}
-
-#[test]
-fn a_purge_waits_for_a_snapshot_that_could_not_be_removed() {
-    let directory = tempfile::tempdir().unwrap();
-    let manager = SnapshotManager::open(directory.path()).unwrap();
-    record(&manager, 2, &[1]).unwrap();
-    let files = || std::fs::read_dir(&directory).unwrap().map(|it| it.unwrap().path());
-    let manifest = files().find(|it| it.extension().is_some_and(|it| it == "manifest")).unwrap();
-    std::fs::remove_file(&manifest).unwrap();
-    std::fs::create_dir(&manifest).unwrap();
-    record(&manager, 3, &[2]).unwrap();
-    manager.purge_blobs(GROUP);
-    assert!(manager.remove_some_old(GROUP).is_err() && manager.is_purging(GROUP));
-    std::fs::remove_dir(&manifest).unwrap();
-    manager.remove_old(GROUP);
-    assert_eq!((files().count(), manager.is_purging(GROUP)), (3, false));
 }

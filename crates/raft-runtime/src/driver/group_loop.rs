@@ -314,7 +314,9 @@ impl GroupLoop {
             }
             Input::Snapshot(answer) => self.request_snapshot(now, answer),
             Input::Compact => self.node.compact(now),
-            Input::RemoveOld => self.snapshots.submit(snapshot_thread::Job::RemoveOld(self.group)),
+            Input::Purge(done) => {
+                self.snapshots.submit(snapshot_thread::Job::Purge(self.group, done));
+            }
             Input::Moved { is_large } => self.demand_progress(now, is_large),
             Input::Inspect(inspect) => self.application.submit(apply::Job::Inspect(inspect)),
             Input::ElectFirstLeader => {

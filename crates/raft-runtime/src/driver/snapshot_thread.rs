@@ -46,9 +46,19 @@ pub(crate) enum Job {
     Slow(GroupId, Duration),
     /// Delete snapshots of a group that are older than the one that its log starts from.
     RemoveOld(GroupId),
+    /// Erase the blobs that only older snapshots of a group have named.
+    Purge(GroupId, Caller),
     /// Delete all snapshots of a group that has stopped, and those that it still wanted.
-    RemoveGroup(GroupId, oneshot::Sender<Result<(), SnapshotError>>),
+    RemoveGroup(GroupId, Caller),
     Stop,
+}
+
+type Caller = oneshot::Sender<Result<(), SnapshotError>>;
+
+/// A purge that has not ended, for example because an older snapshot is being read.
+struct Purge {
+    next_attempt: Time,
+    callers: Vec<Caller>,
 }
 
 /// The group that a job is for, and its queue, which gets the result.
@@ -169,7 +179,8 @@ impl Worker {
         // The frozen states, with the time at which each is written.
         let mut waiting: Vec<(Time, Build)> = Vec::new();
         let (mut wanted, mut fetching) = (VecDeque::new(), 0);
-        let (mut patience, mut purges, mut damaged) = (BTreeMap::new(), BTreeMap::new(), 0);
+        let (mut patience, mut damaged) = (BTreeMap::new(), 0);
+        let mut purges = BTreeMap::<GroupId, Purge>::new();
         loop {
             while fetching < FETCHES_MAX
                 && let Some((fetch, to)) = wanted.pop_front()
@@ -183,10 +194,12 @@ impl Worker {
                 self.build(build, patience);
                 self.log_damage(&mut damaged);
             }
-            for (group, _) in purges.extract_if(.., |_, at| *at <= now) {
-                self.jobs.submit(Job::RemoveOld(group));
+            for (group, purge) in purges.iter_mut().filter(|(_, it)| it.next_attempt <= now) {
+                purge.next_attempt = now.after(PURGE_INTERVAL);
+                self.jobs.submit(Job::RemoveOld(*group));
             }
-            let next = waiting.iter().map(|(at, _)| at).chain(purges.values()).min();
+            let attempts = purges.values().map(|purge| &purge.next_attempt);
+            let next = waiting.iter().map(|(at, _)| at).chain(attempts).min();
             let wait = next.map_or(IDLE, |at| at.since(self.clock.now()));
             self.jobs.0.take(&mut jobs, wait);
             for job in jobs.drain(..) {
@@ -209,7 +222,14 @@ impl Worker {
                     }
                     Job::Slow(group, took) => drop(patience.insert(group, 2 * took)),
                     Job::RemoveOld(group) => self.remove_old(group, &mut purges),
+                    Job::Purge(group, caller) => {
+                        self.manager.purge_blobs(group);
+                        let mut callers = purges.remove(&group).map_or(Vec::new(), |it| it.callers);
+                        callers.push(caller);
+                        purges.insert(group, Purge { next_attempt: now, callers });
+                    }
                     Job::RemoveGroup(group, answer) => {
+                        purges.remove(&group);
                         waiting.retain(|(_, build)| build.to.id != group);
                         patience.remove(&group);
                         wanted.retain(|(_, to)| to.id != group);
@@ -222,18 +242,20 @@ impl Worker {
         }
     }
 
-    /// Frees space in steps, between which the other jobs get their turn. A purge that has to wait
-    /// for a reader is noted with the time of its next attempt.
-    fn remove_old(&self, group: GroupId, purges: &mut BTreeMap<GroupId, Time>) {
-        let was_purging = self.manager.is_purging(group);
-        match self.manager.remove_some_old(group) {
-            Ok(true) => self.jobs.submit(Job::RemoveOld(group)),
-            Ok(false) if self.manager.is_purging(group) => {
-                purges.insert(group, self.clock.now().after(PURGE_INTERVAL));
+    /// Frees space in steps, between which the other jobs get their turn.
+    fn remove_old(&self, group: GroupId, purges: &mut BTreeMap<GroupId, Purge>) {
+        let ended = match self.manager.remove_some_old(group) {
+            Ok(true) => return self.jobs.submit(Job::RemoveOld(group)),
+            Ok(false) if self.manager.is_purging(group) => return,
+            Ok(false) => Ok(()),
+            Err(error) => {
+                tracing::warn!(%error, "cannot free old blobs before the next snapshot");
+                Err(error)
             }
-            Ok(false) if was_purging => tracing::info!(%group, "the deleted blobs are erased"),
-            Ok(false) => {}
-            Err(error) => tracing::warn!(%error, "cannot free old blobs before the next snapshot"),
+        };
+        for caller in purges.remove(&group).into_iter().flat_map(|purge| purge.callers) {
+            // The caller may have dropped its future.
+            let _ = caller.send(ended.clone());
         }
     }
 

@@ -530,12 +530,19 @@ impl Raft {
         self.node.inputs.push(Input::Compact);
     }
 
-    /// Removes all [blobs](crate::application::Blob) from the disk that the newest snapshot does
-    /// not name, in the background. Otherwise a deleted one may stay in a file for long. It may
-    /// copy all others. The log says when it is done; a restart before that cancels it.
-    pub fn purge_blobs(&self) {
-        self.node.metrics.snapshots.purge_blobs(self.group());
-        self.node.inputs.push(Input::RemoveOld);
+    /// Erases the [blobs](crate::application::Blob) that were deleted before this call from the
+    /// snapshots of this node, where they could stay for long. It catches up with the leader, takes
+    /// a snapshot, and waits for the readers of older ones. It may copy all other blobs.
+    ///
+    /// # Errors
+    ///
+    /// [`SnapshotError`] without a quorum, or if the disk fails or the node stops; call it again.
+    pub async fn purge_blobs(&self) -> Result<(), SnapshotError> {
+        self.barrier(Consistency::Linearizable).await.map_err(SnapshotError::io)?;
+        self.snapshot().await?;
+        let (answer, purged) = oneshot::channel();
+        self.node.inputs.push(Input::Purge(answer));
+        purged.await.unwrap_or_else(|_| Err(SnapshotError::Io("the node stopped".into())))
     }
 
     /// The copies that this node keeps for a day of what it has discarded of this group, such as a

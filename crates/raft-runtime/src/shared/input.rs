@@ -56,8 +56,8 @@ pub(crate) enum Input {
     Snapshot(SnapshotAnswer),
     /// Asks the group to take a snapshot and to drop as much of its log as possible.
     Compact,
-    /// Asks the group to free what its newest snapshot does not need.
-    RemoveOld,
+    /// Asks the group to erase the blobs that its newest snapshot does not name.
+    Purge(oneshot::Sender<Result<(), SnapshotError>>),
     /// The group did not compact, so its entries were moved to the end of the shared log.
     Moved {
         is_large: bool,

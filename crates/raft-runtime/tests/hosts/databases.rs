@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use raft_runtime::application::{Blob, SnapshotPart, SnapshotParts, blob_id};
 use raft_runtime::database::{Database, DatabaseStateMachine, ReplicatedDatabase};
 use raft_runtime::feed::Change;
 use raft_runtime::remote::{Client, DatabaseQueries, Listener};
@@ -63,7 +64,9 @@ impl Database for Sum {
     }
     fn export(sum: u64) -> Result<Box<dyn SnapshotSource>, FatalError> {
         let text = (sum < TOO_LARGE).then(|| Bytes::from(sum.to_string()));
-        Ok(Box::new(Some(text.ok_or_else(|| FatalError::new("no space"))?)))
+        let text = text.ok_or_else(|| FatalError::new("no space"))?;
+        let blob = SnapshotPart::Blob(Blob::new(blob_id(&text), sum, || Ok(text)));
+        Ok(Box::new(SnapshotParts::new(std::iter::once(Ok(blob)))))
     }
     fn import(&mut self, from: &mut dyn SnapshotSource) -> Result<(), FatalError> {
         self.0 = String::from_utf8(from.read_all()?)?.parse()?;
@@ -159,6 +162,20 @@ async fn a_database_that_was_set_back_or_wiped_gets_each_command_once() {
             assert_eq!(sums.read(3).await, sum);
         }
     }
+    sums.0.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_alone_erases_the_blob_of_an_earlier_export() {
+    let sums = Sums::new().await;
+    let raft = sums.0[3].raft(ID).unwrap();
+    let stored = || raft.metrics().snapshots().blob_file_bytes;
+    sums.add(1).await;
+    raft.purge_blobs().await.unwrap();
+    let of_one_digit = stored();
+    sums.add(100).await;
+    raft.purge_blobs().await.unwrap();
+    assert_eq!((stored(), raft.metrics().snapshots().newest_blob_bytes), (of_one_digit + 2, 3));
     sums.0.end().await;
 }
 

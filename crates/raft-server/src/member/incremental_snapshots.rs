@@ -112,9 +112,9 @@ pub(crate) async fn erase_deleted_values(raft: Raft) {
         }
         sleep(CHECK_INTERVAL).await;
     }
-    match raft.snapshot().await {
-        Ok(_) => raft.purge_blobs(),
-        Err(error) => tracing::warn!(%error, "defrag has erased nothing; repeat it"),
+    match raft.purge_blobs().await {
+        Ok(()) => tracing::info!("the deleted blobs are erased"),
+        Err(error) => tracing::warn!(%error, "defrag has not erased everything; repeat it"),
     }
 }
 

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use raft_core::{BlobId, GroupId, SnapshotError};
+use raft_core::{BlobId, GroupId, Index, SnapshotError};
 
 pub(super) use self::fetch::BlobFetch;
 pub(super) use self::file::BlobWriter;
@@ -30,6 +30,7 @@ pub use self::id::{blob_id, read_blob};
 pub(super) use self::list::{BlobList, ListEncoder, ListMeta};
 pub(super) use self::read::BlobReader;
 use self::sweep::LastFetch;
+pub(super) use self::sweep::Sweep;
 use super::files::failed;
 use crate::disk::Disk;
 
@@ -55,13 +56,15 @@ struct Stock {
     places: Places,
     /// The length of each file, by its number.
     files: BTreeMap<u64, u64>,
-    /// The lists of snapshots and fetches. Each keeps its blobs for as long as it exists.
-    pins: Vec<Weak<BlobList>>,
+    /// The lists of snapshots and fetches, with their last entries. Each keeps its blobs for as
+    /// long as it exists.
+    pins: Vec<(Index, Weak<BlobList>)>,
     last_fetch: LastFetch,
+    has_built_since_fetch: bool,
     /// The files that this round of scrubs has yet to read; `None` before the first round.
     unscrubbed: Option<Vec<u64>>,
-    /// Set while sweeps leave no garbage at all: until the blobs of these lists are garbage too.
-    purge: Option<Vec<Weak<BlobList>>>,
+    /// Set while sweeps leave no garbage at all: until no list from before this entry is left.
+    purge: Option<Index>,
 }
 
 #[expect(

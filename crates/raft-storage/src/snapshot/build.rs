@@ -8,7 +8,7 @@ use raft_core::{
     SnapshotSource,
 };
 
-use super::blobs::{BlobList, BlobWriter, ListEncoder, ListMeta, read_blob};
+use super::blobs::{BlobList, BlobWriter, ListEncoder, ListMeta, Sweep, read_blob};
 use super::files::{Cache, Writer, failed};
 use super::manifest::{CHUNK_BYTES, Manifest};
 use super::{Published, SnapshotManager};
@@ -81,16 +81,16 @@ impl SnapshotManager {
             self.publish_built(manifest, blobs, &data)
         };
         let built = write();
-        // A node that builds a snapshot has got on without the one that it was fetching.
-        self.blobs.end_fetches(group);
+        self.blobs.note_build(group);
         if built.is_err() {
             // The disk may be full, so the space is freed at once.
+            self.blobs.end_fetches(group);
             let _ = self.disk.remove(&data);
         }
         drop(building);
         if built.is_err() {
             // The error of the build is the one to report.
-            let _ = self.sweep_blobs(group, false, &self.names());
+            let _ = self.sweep_blobs(group, Sweep::Removes, &self.names());
         }
         let mut state = self.state();
         match &built {
@@ -153,7 +153,7 @@ impl SnapshotManager {
         if self.is_published(group, id) {
             let _ = self.remove(data);
         } else {
-            let list = list.map(|list| self.blobs.pin(group, list));
+            let list = list.map(|list| self.blobs.pin((group, meta.last_included.index), list));
             self.publish(Published::new(id, manifest, bytes, list), data)?;
             self.prune(group, &names);
         }

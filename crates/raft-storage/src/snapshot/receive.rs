@@ -16,7 +16,7 @@ use std::sync::{Arc, MutexGuard};
 use bytes::Bytes;
 use raft_core::{Chunk, ChunkSink, FetchOutcome, GroupId, SnapshotError, SnapshotMeta};
 
-use super::blobs::BlobFetch;
+use super::blobs::{BlobFetch, Sweep};
 use super::compression::decompress;
 use super::files::{PeriodicSync, failed, read_file, read_list, read_verified, write_file};
 use super::hash::Sha256;
@@ -68,7 +68,7 @@ impl Receiver {
             receiver.clear_others(ending)?;
             // Failed fetches must not fill the disk with blobs that have become obsolete since.
             // If this fails, the sweep after the fetch reports it.
-            let _ = manager.sweep_blobs(group, true, &names);
+            let _ = manager.sweep_blobs(group, Sweep::Copies, &names);
             receiver.resume();
         }
         drop(names);
@@ -143,7 +143,8 @@ impl Receiver {
             }
         };
         let names = self.names()?;
-        let (fetch, [total, present]) = BlobFetch::begin(&self.manager.blobs, self.group, list);
+        let of = (self.group, self.meta.last_included.index);
+        let (fetch, [total, present]) = BlobFetch::begin(&self.manager.blobs, of, list);
         drop(names);
         self.blobs = Some(fetch);
         self.manager.note_incoming(self.group, self.meta.id, |it| {

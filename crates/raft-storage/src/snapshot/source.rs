@@ -49,7 +49,10 @@ impl SnapshotManager {
         let (name, mut state) = (published.name(), self.state());
         let key = (published.manifest.group, published.id);
         if state.published.remove(&key).is_some() {
-            state.damaged_lists.insert(key, published.list.clone());
+            let named = state.named.get(&key.0).and_then(|id| state.published.get(&(key.0, *id)));
+            if named.is_none_or(|named| named.index() <= published.index()) {
+                state.damaged_lists.insert(key, published.list.clone());
+            }
             state.note_damage(name, why.clone());
         } else if !state.damaged.contains_key(&name) {
             // The file is short because it was removed during the read.

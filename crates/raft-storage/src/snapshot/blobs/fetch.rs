@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use raft_core::{BlobId, GroupId, SnapshotError};
+use raft_core::{BlobId, GroupId, Index, SnapshotError};
 
 use super::sweep::LastFetch;
 use super::{BlobList, BlobWriter, Blobs, blob_id};
@@ -27,10 +27,11 @@ impl BlobFetch {
     /// meanwhile. Also returns the bytes of all runs, and of those that are not needed.
     pub(in crate::snapshot) fn begin(
         blobs: &Arc<Blobs>,
-        group: GroupId,
+        (group, index): (GroupId, Index),
         list: BlobList,
     ) -> (Self, [u64; 2]) {
-        let list = blobs.pin(group, list);
+        let list = blobs.pin((group, index), list);
+        blobs.with(group, |stock| stock.has_built_since_fetch = false);
         let runs: Vec<_> = (0..).map_while(|position| list.run(position)).collect();
         let missing: BTreeSet<_> = blobs.with(group, |stock| {
             stock.last_fetch = LastFetch::Listed { _pin: Arc::clone(&list) };

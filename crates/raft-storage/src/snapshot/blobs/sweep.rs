@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
-use raft_core::{GroupId, SnapshotError};
+use raft_core::{GroupId, Index, SnapshotError};
 
 use super::file::{FOOTER_BYTES, ROW_BYTES};
 use super::{BlobList, BlobReader, BlobWriter, Blobs, Stock};
@@ -25,6 +25,16 @@ pub(super) enum LastFetch {
     Listed {
         _pin: Arc<BlobList>,
     },
+}
+
+/// How far a sweep goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::snapshot) enum Sweep {
+    /// It only removes files that have nothing but garbage.
+    Removes,
+    Copies,
+    /// It may also end a purge, because the caller has removed all older snapshots.
+    EndsPurge,
 }
 
 /// One call copies at most the blobs of this many full files, so that other work need not wait.
@@ -64,8 +74,8 @@ impl Stock {
     /// Forgets the garbage. Returns the use of each file without a suspect blob: the others cannot
     /// be copied.
     fn drop_garbage(&mut self) -> Vec<Usage> {
-        self.pins.retain(|pin| pin.strong_count() > 0);
-        for list in self.pins.iter().filter_map(Weak::upgrade) {
+        self.pins.retain(|(_, list)| list.strong_count() > 0);
+        for list in self.pins.iter().filter_map(|(_, list)| list.upgrade()) {
             for id in list.ids() {
                 self.places.entry(id).and_modify(|place| place.is_listed = true);
             }
@@ -93,24 +103,25 @@ impl Stock {
 
 impl Blobs {
     /// Keeps the blobs of a list for as long as the result exists. No sweep may run meanwhile.
-    pub(in crate::snapshot) fn pin(&self, group: GroupId, list: BlobList) -> Arc<BlobList> {
+    pub(in crate::snapshot) fn pin(
+        &self,
+        (group, index): (GroupId, Index),
+        list: BlobList,
+    ) -> Arc<BlobList> {
         let list = Arc::new(list);
-        self.with(group, |stock| stock.pins.push(Arc::downgrade(&list)));
+        self.with(group, |stock| stock.pins.push((index, Arc::downgrade(&list))));
         list
     }
 
-    /// Keeps all blobs until the next build or fetch, because an earlier process was fetching.
+    /// Keeps all blobs until a fetch has a list or is given up: an earlier process was fetching.
     pub(in crate::snapshot) fn continue_fetch(&self, group: GroupId) {
         self.groups().entry(group).and_modify(|stock| stock.last_fetch = LastFetch::Unknown);
     }
 
-    /// Makes sweeps leave no garbage, until one finds no list of now but the one that is `kept`.
-    pub(in crate::snapshot) fn purge(&self, group: GroupId, kept: Option<&Arc<BlobList>>) {
-        self.with(group, |stock| {
-            stock.last_fetch = LastFetch::None;
-            let is_other = |pin: &&Weak<BlobList>| Some(pin.as_ptr()) != kept.map(Arc::as_ptr);
-            stock.purge = Some(stock.pins.iter().filter(is_other).cloned().collect());
-        });
+    /// Makes sweeps leave no garbage, until one finds no list from before this entry. No sweep may
+    /// run meanwhile.
+    pub(in crate::snapshot) fn purge(&self, group: GroupId, before: Index) {
+        self.with(group, |stock| (stock.last_fetch, stock.purge) = (LastFetch::None, Some(before)));
     }
 
     pub(in crate::snapshot) fn is_purging(&self, group: GroupId) -> bool {
@@ -122,6 +133,16 @@ impl Blobs {
         self.groups().entry(group).and_modify(|stock| stock.last_fetch = LastFetch::None);
     }
 
+    /// Notes a build. The first after a fetch may have been due before it, and the fetch may go on.
+    /// A second one shows that the node has got on without it.
+    pub(in crate::snapshot) fn note_build(&self, group: GroupId) {
+        self.groups().entry(group).and_modify(|stock| {
+            if std::mem::replace(&mut stock.has_built_since_fetch, true) {
+                stock.last_fetch = LastFetch::None;
+            }
+        });
+    }
+
     /// Lets sweeps remove what the fetches of an earlier process have brought.
     pub(in crate::snapshot) fn end_earlier_fetches(&self, group: GroupId) {
         self.groups().entry(group).and_modify(|stock| {
@@ -131,38 +152,33 @@ impl Blobs {
         });
     }
 
-    /// Frees some space, by copying only if `copies`. Returns whether another call would free more.
+    /// Frees some space. Returns whether another call would free more.
     pub(in crate::snapshot) fn sweep(
         self: &Arc<Self>,
         group: GroupId,
-        copies: bool,
-        has_older_snapshots: bool,
+        sweep: Sweep,
     ) -> Result<bool, SnapshotError> {
         let mut groups = self.groups();
         let known =
             groups.get_mut(&group).filter(|it| !matches!(it.last_fetch, LastFetch::Unknown));
         let Some(stock) = known else { return Ok(false) };
-        let purge = stock.purge.clone();
-        let is_unlisted = purge.iter().flatten().all(|pin| pin.strong_count() == 0);
-        let usage = stock.drop_garbage();
-        let ends_purge = is_unlisted && !has_older_snapshots && usage.len() == stock.files.len();
+        let (purge, usage) = (stock.purge, stock.drop_garbage());
+        let ends_purge = sweep == Sweep::EndsPurge
+            && usage.len() == stock.files.len()
+            && purge.is_some_and(|before| stock.pins.iter().all(|(index, _)| *index >= before));
         drop(groups);
         let (dead, alive): (Vec<_>, Vec<_>) = usage.into_iter().partition(|usage| usage.live == 0);
         dead.iter().try_for_each(|usage| self.remove_file(group, usage))?;
-        if !copies {
+        if sweep == Sweep::Removes {
             return Ok(false);
         }
         // A tight disk gets each copy in a file of its own, which would join nothing.
         let full_bytes = if self.is_tight() { 0 } else { self.file_bytes() };
         let has_more = self.copy(group, to_copy(alive, full_bytes, purge.is_some()))?;
-        if purge.is_some() && ends_purge && !has_more {
+        if ends_purge && !has_more {
             let synced = self.disk.sync_directory(&self.directory);
             synced.map_err(|error| failed("sync", &self.directory, &error))?;
-            // A purge that has begun in the meantime goes on.
-            let is_done = |now: &mut Vec<Weak<BlobList>>| {
-                purge.is_some_and(|it| it.iter().map(Weak::as_ptr).eq(now.iter().map(Weak::as_ptr)))
-            };
-            self.with(group, |stock| stock.purge.take_if(is_done));
+            self.with(group, |stock| stock.purge = None);
         }
         Ok(has_more)
     }
