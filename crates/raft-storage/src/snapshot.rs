@@ -332,7 +332,7 @@ impl SnapshotManager {
         let of_group = state.published.iter().filter(|((of, _), _)| *of == group);
         let mut metas: Vec<_> =
             of_group.map(|((_, id), published)| published.manifest.meta(*id)).collect();
-        metas.sort_by_key(|meta| meta.last_included.index);
+        metas.sort_by_key(|it| (it.last_included.index, state.named.get(&group) == Some(&it.id)));
         metas
     }
 

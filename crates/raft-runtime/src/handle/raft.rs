@@ -531,8 +531,9 @@ impl Raft {
     }
 
     /// Erases the [blobs](crate::application::Blob) that were deleted before this call from the
-    /// snapshots of this node, where they could stay for long. It catches up with the leader, takes
-    /// a snapshot, and waits for the readers of older ones. It may copy all other blobs.
+    /// snapshots of this group on this node, where they could stay for long. It catches up with the
+    /// leader, takes a snapshot, and waits for the readers of older ones. It may copy all other
+    /// blobs. After a split, call it also for the groups that had the value before.
     ///
     /// # Errors
     ///

@@ -119,3 +119,31 @@ fn the_sweep_before_a_fetch_does_not_end_a_purge() {
     fetch((&from, &manager), &meta, 0).unwrap();
     assert!(manager.is_purging(GROUP));
 }
+
+#[test]
+fn a_purge_says_that_a_damaged_blob_stops_it_and_ends_after_the_next_build() {
+    let node = Node::default();
+    let manager = node.start();
+    record(&manager, 2, &[1, 2, 3, 4]).unwrap();
+    record(&manager, 3, &[1, 2, 3]).unwrap();
+    node.spoil(node.find(1).unwrap());
+    manager.purge_blobs(GROUP);
+    manager.remove_some_old(GROUP).unwrap_err();
+    let error = manager.remove_some_old(GROUP).unwrap_err().to_string();
+    assert!(error.contains("write an entry"), "{error}");
+    record(&manager, 4, &[1, 2, 3]).unwrap();
+    assert_eq!((manager.is_purging(GROUP), node.find(4)), (false, None));
+}
+
+#[test]
+fn a_purge_removes_another_snapshot_of_the_same_entry() {
+    for [first, second] in [[1, 2], [2, 1]] {
+        let node = Node::default();
+        node.start().build(GROUP, &capture(5), &mut state(&[first, second])).unwrap();
+        let manager = node.start();
+        let named = record(&manager, 5, &[second, first]).unwrap();
+        manager.purge_blobs(GROUP);
+        manager.remove_old(GROUP);
+        assert_eq!((manager.list_of(GROUP), manager.is_purging(GROUP)), (vec![named], false));
+    }
+}

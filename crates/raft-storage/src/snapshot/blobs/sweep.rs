@@ -164,8 +164,8 @@ impl Blobs {
         let Some(stock) = known else { return Ok(false) };
         let (purge, usage) = (stock.purge, stock.drop_garbage());
         let ends_purge = sweep == Sweep::EndsPurge
-            && usage.len() == stock.files.len()
             && purge.is_some_and(|before| stock.pins.iter().all(|(index, _)| *index >= before));
+        let has_suspects = usage.len() < stock.files.len();
         drop(groups);
         let (dead, alive): (Vec<_>, Vec<_>) = usage.into_iter().partition(|usage| usage.live == 0);
         dead.iter().try_for_each(|usage| self.remove_file(group, usage))?;
@@ -176,6 +176,11 @@ impl Blobs {
         let full_bytes = if self.is_tight() { 0 } else { self.file_bytes() };
         let has_more = self.copy(group, to_copy(alive, full_bytes, purge.is_some()))?;
         if ends_purge && !has_more {
+            if has_suspects {
+                let text = "a file with a damaged blob cannot be copied; write an entry, so that \
+                            the next snapshot replaces the blob";
+                return Err(SnapshotError::io(text));
+            }
             let synced = self.disk.sync_directory(&self.directory);
             synced.map_err(|error| failed("sync", &self.directory, &error))?;
             self.with(group, |stock| stock.purge = None);
