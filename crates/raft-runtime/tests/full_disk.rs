@@ -1,6 +1,7 @@
 //! A full disk: proposals are refused in time, and accepted again without a restart when there is
 //! free space.
 
+use std::fs::DirEntry;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -208,4 +209,20 @@ async fn a_host_reports_the_failure_of_its_disk() {
     assert!(matches!(host.stopped().await, Err(Halted::Storage(_))));
     host.shutdown().await;
     assert!(matches!(host.stopped().await, Err(Halted::Storage(_))));
+}
+
+/// Snapshots need the reserve, and they are what frees the log.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_segment_is_not_filled_ahead_out_of_the_reserve() {
+    for (free, is_filled) in [(3 << 20, false), (TOTAL, true)] {
+        let (directory, free) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(free)));
+        let node = node(1, Vec::new(), directory.path(), &free, &Loopback::network());
+        for _ in 0..7 {
+            node.propose(format!("urgent\0{}", "x".repeat(100_000))).await.unwrap();
+        }
+        node.shutdown().await;
+        let files = std::fs::read_dir(directory.path().join("wal")).unwrap().flatten();
+        let is_ahead = |file: &DirEntry| file.file_name().to_string_lossy().starts_with("free-");
+        assert_eq!(files.filter(is_ahead).count() > 0, is_filled);
+    }
 }

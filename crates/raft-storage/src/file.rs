@@ -318,9 +318,7 @@ impl FileStorage {
         // The log may be on a file system of its own.
         [&self.root, &self.root.join("wal")].into_iter().all(|directory| {
             let free = self.disk.free_bytes(directory).unwrap_or(u64::MAX);
-            let has = |needed: u64| free.saturating_add(wal.filled_bytes()) >= needed / divisor;
-            has(RESERVE_SEGMENTS * self.options.segment_bytes)
-                || has(self.disk.total_bytes(directory).unwrap_or(u64::MAX) / RESERVE_SHARE)
+            wal.covers_reserve(directory, free.saturating_add(wal.filled_bytes()), divisor)
         })
     }
 }
@@ -556,12 +554,6 @@ fn check_repairable(groups: &Groups, report: &RecoveryReport) -> Result<(), Stor
     }
     Ok(())
 }
-
-/// The free space that is reserved for elections, replication and snapshots, in segments.
-const RESERVE_SEGMENTS: u64 = 4;
-
-/// On a small disk the reserve is at most its size divided by this.
-const RESERVE_SHARE: u64 = 10;
 
 /// The reserve divided by this is used by no command, so that elections always have space.
 const RESERVE_KEPT_SHARE: u64 = 8;

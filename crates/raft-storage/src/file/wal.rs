@@ -24,6 +24,12 @@ use super::superblock::Super;
 use crate::disk::{Disk, DiskFile, Environment, OpenMode};
 use crate::{StorageError, StorageStats, SyncMode};
 
+/// The free space that is reserved for elections, replication and snapshots, in segments.
+const RESERVE_SEGMENTS: u64 = 4;
+
+/// On a small disk the reserve is at most its size divided by this.
+const RESERVE_SHARE: u64 = 10;
+
 /// The writing end of the stream.
 pub(super) struct Wal {
     disk: Arc<dyn Disk>,
@@ -433,13 +439,23 @@ impl Wal {
         if wanted < filled + step {
             return Ok(());
         }
-        match self.free.grow(filled + step) {
-            Ok(grown) => self.stats.bytes_filled += grown,
+        // A snapshot may need the reserve, and cannot use the blocks of a segment.
+        let free = self.disk.free_bytes(&self.directory).unwrap_or(u64::MAX);
+        let has_room = self.covers_reserve(&self.directory, free, 1);
+        match has_room.then(|| self.free.grow(filled + step)) {
+            Some(Ok(grown)) => self.stats.bytes_filled += grown,
             // The next segment is not needed yet: `begin_segment` tries again.
-            Err(StorageError::Full { .. }) => mark!("zero-fill-refused"),
-            Err(error) => return Err(error),
+            None | Some(Err(StorageError::Full { .. })) => mark!("zero-fill-refused"),
+            Some(Err(error)) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Whether `free` bytes are at least the reserve of a directory's disk, divided by `divisor`.
+    pub(super) fn covers_reserve(&self, directory: &Path, free: u64, divisor: u64) -> bool {
+        let has = |needed: u64| free >= needed / divisor;
+        has(RESERVE_SEGMENTS * self.options.segment_bytes)
+            || has(self.disk.total_bytes(directory).unwrap_or(u64::MAX) / RESERVE_SHARE)
     }
 
     /// Continues in the prepared segment, or activates one now, and writes its Checkpoint.
