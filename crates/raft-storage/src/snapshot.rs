@@ -370,7 +370,16 @@ impl SnapshotManager {
         let names = self.names();
         self.prune(group, &names);
         let removed = self.remove_outrun(group, &names);
-        let has_older = self.state().unremoved.contains(&group) || self.list_of(group).len() > 1;
+        let state = self.state();
+        let is_lost = |id: &SnapshotId| !state.published.contains_key(&(group, *id));
+        let (is_named_lost, has_leftovers) =
+            (state.named.get(&group).is_some_and(is_lost), state.unremoved.contains(&group));
+        drop(state);
+        if is_named_lost && self.is_purging(group) {
+            let text = "the newest snapshot is damaged; write an entry, so that one can replace it";
+            return Err(SnapshotError::io(text));
+        }
+        let has_older = has_leftovers || self.list_of(group).len() > 1;
         let sweep = if has_older { Sweep::Copies } else { Sweep::EndsPurge };
         let has_more = self.sweep_blobs(group, sweep, &names)?;
         removed.map(|()| has_more)

@@ -147,3 +147,18 @@ fn a_purge_removes_another_snapshot_of_the_same_entry() {
         assert_eq!((manager.list_of(GROUP), manager.is_purging(GROUP)), (vec![named], false));
     }
 }
+
+#[test]
+fn a_purge_fails_while_the_snapshot_of_the_log_is_damaged() {
+    let node = Node::default();
+    let manager = node.start();
+    record(&manager, 2, &[1, 2]).unwrap();
+    let newest = record(&manager, 3, &[2, 3]).unwrap();
+    node.spoil((node.0.files().into_keys().nth(2).unwrap(), 0));
+    manager.chunk(GROUP, newest.id, 1).unwrap_err();
+    manager.purge_blobs(GROUP);
+    let error = manager.remove_some_old(GROUP).unwrap_err().to_string();
+    assert!(error.contains("write an entry") && manager.is_purging(GROUP), "{error}");
+    record(&manager, 4, &[2, 3]).unwrap();
+    assert_eq!((manager.is_purging(GROUP), node.find(1)), (false, None));
+}
