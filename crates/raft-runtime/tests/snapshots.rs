@@ -361,3 +361,25 @@ async fn a_request_for_a_snapshot_is_answered_by_one_that_is_installed_meanwhile
         node.shutdown().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_replaces_a_snapshot_that_a_fetch_has_found_damaged() {
+    let (network, roots) = (Loopback::network(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let first = start(&network, roots[0].path(), config(RaftConfig::new(1, vec![])));
+    fill(&first, 0..50).await;
+    first.snapshot().await.unwrap();
+    for file in std::fs::read_dir(roots[0].path().join("snapshots")).unwrap().flatten() {
+        if file.path().extension().is_some_and(|it| it == "data") {
+            std::fs::write(file.path(), "rot").unwrap();
+        }
+    }
+    let second = start(&network, roots[1].path(), config(RaftConfig::join(2)));
+    let (node, promotion) = (NodeId::new(2).unwrap(), Promotion::Automatic);
+    let learner = Change::AddLearner { node, address: "".into(), promotion };
+    first.change_membership(ChangeRequest::new([learner])).await.unwrap();
+    let applied = timeout(Duration::from_secs(30), second.wait_applied(Index::new(50))).await;
+    assert_eq!((applied, first.metrics().snapshots().damaged), (Ok(Ok(())), 1));
+    for node in [second, first] {
+        node.shutdown().await;
+    }
+}

@@ -530,6 +530,9 @@ impl GroupLoop {
         for message in messages {
             let to = message.to;
             let offered = event_log::event_for_offer(&message);
+            if offered.is_some() {
+                self.replace_damaged_snapshot();
+            }
             let is_bulk = message.body.is_bulk();
             let tickets =
                 if let Body::Propose(propose) = &message.body { tickets(propose) } else { vec![] };

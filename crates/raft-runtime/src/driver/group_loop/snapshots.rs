@@ -23,6 +23,15 @@ impl GroupLoop {
         }
     }
 
+    /// Takes another snapshot if a read has found that of the log damaged, because a follower
+    /// needs one. That takes an applied entry after the damaged one.
+    pub(super) fn replace_damaged_snapshot(&mut self) {
+        let intact = self.watch.snapshots.list_of(self.group);
+        if self.node.state().log().snapshot().is_some_and(|named| !intact.contains(named)) {
+            self.node.capture(self.clock.now());
+        }
+    }
+
     /// Handles the receipt of entries that were applied at the time `at`.
     pub(super) fn handle_applied(&mut self, now: Time, applied: Applied, at: Time) {
         self.stages.apply(applied.last().index, at);
