@@ -1,5 +1,6 @@
 //! Snapshots with blobs: each is written and sent once, and stays for as long as it is needed.
 
+mod disks;
 mod purges;
 
 use std::collections::BTreeMap;
@@ -508,4 +509,31 @@ fn one_build_replaces_all_damaged_blobs_of_a_file_in_which_a_read_has_found_one(
     }
     manager.chunk(GROUP, meta.id, 2 + 6).unwrap_err();
     assert_holds(&manager, &record(&manager, 6, &values).unwrap(), &values);
+}
+
+#[test]
+fn every_reader_of_a_damaged_snapshot_learns_the_cause() {
+    let node = Node::default();
+    let manager = node.start();
+    let meta = record(&manager, 2, &[1]).unwrap();
+    node.spoil(node.find(1).unwrap());
+    for mut reader in [(); 2].map(|()| manager.open_source(GROUP, meta.id).unwrap()) {
+        assert!(matches!(reader.read_all(), Err(SnapshotError::Malformed(_))));
+    }
+}
+
+#[test]
+fn a_node_without_blobs_keeps_nothing_of_a_snapshot_that_is_no_longer_offered() {
+    let (node, (from, first)) = (Node::default(), peer(2, &[1]));
+    let to = node.start();
+    fetch((&from, &to), &first, 1).unwrap();
+    fetch((&from, &to), &record(&from, 3, &[1]).unwrap(), 0).unwrap();
+    assert!(node.0.files().is_empty());
+}
+
+#[test]
+fn the_transport_learns_how_much_log_was_written() {
+    let manager = Node::default().start();
+    manager.note_log_bytes_written(7);
+    assert_eq!(manager.log_bytes_written(), 7);
 }
