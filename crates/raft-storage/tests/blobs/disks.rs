@@ -116,8 +116,8 @@ fn a_scrub_reads_each_blob_and_each_table_once_and_from_the_medium() {
 #[cfg(unix)]
 #[test]
 fn a_failed_open_keeps_the_snapshot_and_counts_as_damage_unless_the_process_is_at_a_limit() {
-    let [enomem, enfile, emfile] = [12, 23, 24];
-    for (number, damaged) in [(enomem, 0), (enfile, 0), (emfile, 0), (EIO, 1)] {
+    let [no_memory, of_system, of_process] = [12, 23, 24];
+    for (number, damaged) in [(no_memory, 0), (of_system, 0), (of_process, 0), (EIO, 1)] {
         let (disk, manager) = watched(Node::default(), FILE_BYTES);
         let meta = record(&manager, 2, &[1]).unwrap();
         disk.calls().failure = Some(("open", number));
