@@ -1,0 +1,175 @@
+//! Decides the format of the snapshots of a member, and when one is taken early. It does no I/O.
+
+use std::time::Duration;
+
+/// An early snapshot may be whole, or fail, so the next one waits this long.
+const PAUSE: Duration = Duration::from_mins(1);
+
+/// A snapshot that would free less than this can wait for its turn.
+const FREED_BYTES_MIN: u64 = 16 << 20;
+
+const INCREMENTAL: &str = "snapshots are incremental";
+const WHOLE: &str = "snapshots are whole until all members are up with a version after 0.2";
+const NONE_LEFT: &str = "no incremental snapshot is left in the data directory";
+
+/// The state of a member at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Seen {
+    pub(super) has_flag: bool,
+    /// The format that was chosen last.
+    pub(super) is_incremental: bool,
+    pub(super) is_catching_up: bool,
+    pub(super) store_bytes: u64,
+    /// The values that the newest snapshot names.
+    pub(super) named_bytes: u64,
+    /// All files of values.
+    pub(super) file_bytes: u64,
+    /// How often a snapshot or a file of values was found damaged.
+    pub(super) damaged: u64,
+    /// The last entry of the newest snapshot; zero without one.
+    pub(super) covered: u64,
+    pub(super) applied: u64,
+}
+
+impl Seen {
+    /// Whether the next snapshot is incremental. `can_all_read` is unknown at a start, and while a
+    /// member is down. The format then stays as it is.
+    pub(super) fn chooses_blobs(self, can_all_read: Option<bool>) -> bool {
+        self.has_flag && can_all_read.unwrap_or(self.is_incremental || self.named_bytes > 0)
+    }
+
+    /// Whether a snapshot can replace the last one. Without a new entry, those from before may do:
+    /// the quorum can depend on a member that is unable to use the last snapshot.
+    pub(super) const fn allows_snapshot(self, has_new_entry: bool) -> bool {
+        has_new_entry || self.applied > self.covered && !self.is_catching_up
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    /// The damage that no snapshot has to mend.
+    damaged: u64,
+    /// The last entry of the newest snapshot, and the size of the store when that was first seen.
+    newest: (u64, u64),
+    not_before: Duration,
+    logged: Option<&'static str>,
+    has_had_files: bool,
+}
+
+impl Schedule {
+    /// Damage that the start has found is not in the snapshot that peers are offered.
+    pub(super) fn new(at_start: Seen) -> Self {
+        Self { damaged: at_start.damaged, ..Self::default() }
+    }
+
+    /// The lines for the log.
+    pub(super) fn news(&mut self, seen: Seen) -> Vec<&'static str> {
+        let format = if seen.is_incremental { INCREMENTAL } else { WHOLE };
+        let is_new = seen.has_flag && self.logged.replace(format) != Some(format);
+        let has_had_files = std::mem::replace(&mut self.has_had_files, seen.file_bytes > 0);
+        let are_gone = has_had_files && !self.has_had_files && !seen.is_incremental;
+        is_new.then_some(format).into_iter().chain(are_gone.then_some(NONE_LEFT)).collect()
+    }
+
+    /// Whether a snapshot now would free files of values, or replace a damaged one.
+    pub(super) fn is_due(&mut self, now: Duration, seen: Seen) -> bool {
+        if self.newest.0 != seen.covered {
+            self.newest = (seen.covered, seen.store_bytes);
+        }
+        let before = seen.named_bytes.max(self.newest.1);
+        let freed = before.saturating_sub(seen.store_bytes);
+        let is_worth_it = if seen.is_incremental {
+            freed.min(seen.named_bytes) >= FREED_BYTES_MIN && freed >= before / 4
+        } else {
+            seen.file_bytes > 0
+        };
+        // A member that catches up needs the files that it has fetched.
+        (is_worth_it || seen.damaged > self.damaged)
+            && now >= self.not_before
+            && !seen.is_catching_up
+    }
+
+    /// Notes the end of a snapshot that was due when the member was as `seen`.
+    pub(super) fn note_attempt(&mut self, now: Duration, seen: Seen, is_taken: bool) {
+        self.not_before = now + PAUSE;
+        if is_taken {
+            self.damaged = seen.damaged;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Duration = Duration::ZERO;
+
+    /// A member with an incremental snapshot. Sizes are in MiB.
+    fn seen(store: u64, named: u64) -> Seen {
+        let (store_bytes, named_bytes) = (store << 20, named << 20);
+        let flags = Seen { has_flag: true, is_incremental: true, covered: 5, ..Seen::default() };
+        Seen { store_bytes, named_bytes, file_bytes: named_bytes, ..flags }
+    }
+
+    fn is_due(seen: Seen) -> bool {
+        Schedule::default().is_due(START, seen)
+    }
+
+    #[test]
+    fn the_format_changes_only_when_the_versions_of_all_members_are_known() {
+        for (is_incremental, named, was) in [(false, 0, false), (true, 0, true), (false, 1, true)] {
+            let with = Seen { is_incremental, ..seen(0, named) };
+            let answers = [Some(true), Some(false), None];
+            assert_eq!(answers.map(|it| with.chooses_blobs(it)), [true, false, was]);
+            let without = Seen { has_flag: false, ..with };
+            assert_eq!(answers.map(|it| without.chooses_blobs(it)), [false; 3]);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_comes_early_if_it_frees_a_quarter_or_ends_the_format() {
+        assert_eq!([seen(750, 1000), seen(751, 1000)].map(is_due), [true, false]);
+        assert_eq!([seen(0, 16), seen(0, 15)].map(is_due), [true, false]);
+        let whole = |named| Seen { is_incremental: false, ..seen(9, named) };
+        assert_eq!([whole(1), whole(0)].map(is_due), [true, false]);
+        assert!(!is_due(Seen { is_catching_up: true, ..whole(1) }));
+    }
+
+    #[test]
+    fn small_values_count_for_the_quarter_as_they_were_at_the_newest_snapshot() {
+        for (named, covered, is_due) in [(40, 5, true), (15, 5, false), (40, 6, false)] {
+            let mut schedule = Schedule::default();
+            assert!(!schedule.is_due(START, seen(78, named)));
+            assert_eq!(schedule.is_due(START, Seen { covered, ..seen(38, named) }), is_due);
+        }
+    }
+
+    #[test]
+    fn new_damage_asks_for_a_snapshot_each_minute_until_one_is_taken() {
+        let [old, new] = [1, 2].map(|damaged| Seen { damaged, ..seen(9, 9) });
+        let mut schedule = Schedule::new(old);
+        assert_eq!([old, new].map(|it| schedule.is_due(START, it)), [false, true]);
+        schedule.note_attempt(PAUSE, new, false);
+        assert_eq!([PAUSE, 2 * PAUSE].map(|now| schedule.is_due(now, new)), [false, true]);
+        schedule.note_attempt(2 * PAUSE, new, true);
+        assert!(!schedule.is_due(9 * PAUSE, new));
+    }
+
+    #[test]
+    fn without_a_new_entry_a_snapshot_needs_earlier_ones_and_no_fetch() {
+        let applied = |applied, is_catching_up| Seen { is_catching_up, applied, ..seen(0, 0) };
+        let members = [applied(6, false), applied(5, false), applied(6, true)];
+        assert_eq!(members.map(|it| it.allows_snapshot(false)), [true, false, false]);
+        assert_eq!(members.map(|it| it.allows_snapshot(true)), [true; 3]);
+    }
+
+    #[test]
+    fn each_change_of_the_format_and_the_end_of_the_files_is_logged_once() {
+        let mut schedule = Schedule::default();
+        let whole = |named| Seen { is_incremental: false, ..seen(0, named) };
+        let steps = [whole(0), whole(0), seen(0, 1), seen(0, 0), whole(1), whole(1), whole(0)];
+        let lines = steps.map(|it| schedule.news(it).concat());
+        assert_eq!(lines, [WHOLE, "", INCREMENTAL, "", WHOLE, "", NONE_LEFT]);
+        assert!(Schedule::default().news(Seen::default()).is_empty());
+    }
+}
