@@ -291,6 +291,13 @@ pub struct Captured {
     pub(crate) snapshot: Option<SnapshotMeta>,
 }
 
+impl Captured {
+    /// The snapshot, unless the capture has failed.
+    pub const fn snapshot(&self) -> Option<&SnapshotMeta> {
+        self.snapshot.as_ref()
+    }
+}
+
 /// Requests that a snapshot is fetched from a peer, verified, and published on this disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fetch {
@@ -327,6 +334,13 @@ impl Fetch {
 pub struct Fetched {
     pub(crate) snapshot: SnapshotMeta,
     pub(crate) is_complete: bool,
+}
+
+impl Fetched {
+    /// The snapshot that was offered.
+    pub const fn snapshot(&self) -> &SnapshotMeta {
+        &self.snapshot
+    }
 }
 
 /// An event that the host reports to callers, operators or the transport.

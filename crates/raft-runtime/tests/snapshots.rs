@@ -363,14 +363,19 @@ async fn a_request_for_a_snapshot_is_answered_by_one_that_is_installed_meanwhile
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_replaces_a_snapshot_that_a_fetch_has_found_damaged() {
+async fn a_leader_replaces_a_snapshot_that_a_fetch_has_found_damaged_or_missing() {
+    join_after(|data| std::fs::write(data, "rot")).await;
+    join_after(|data| std::fs::remove_file(data)).await;
+}
+
+async fn join_after(spoil: fn(&Path) -> std::io::Result<()>) {
     let (network, roots) = (Loopback::network(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
     let first = start(&network, roots[0].path(), config(RaftConfig::new(1, vec![])));
     fill(&first, 0..50).await;
     first.snapshot().await.unwrap();
     for file in std::fs::read_dir(roots[0].path().join("snapshots")).unwrap().flatten() {
         if file.path().extension().is_some_and(|it| it == "data") {
-            std::fs::write(file.path(), "rot").unwrap();
+            spoil(&file.path()).unwrap();
         }
     }
     let second = start(&network, roots[1].path(), config(RaftConfig::join(2)));
@@ -378,7 +383,67 @@ async fn a_leader_replaces_a_snapshot_that_a_fetch_has_found_damaged() {
     let learner = Change::AddLearner { node, address: "".into(), promotion };
     first.change_membership(ChangeRequest::new([learner])).await.unwrap();
     let applied = timeout(Duration::from_secs(30), second.wait_applied(Index::new(50))).await;
-    assert_eq!((applied, first.metrics().snapshots().damaged), (Ok(Ok(())), 1));
+    assert_eq!((applied, first.metrics().snapshots().built), (Ok(Ok(())), 2));
+    for node in [second, first] {
+        node.shutdown().await;
+    }
+}
+
+/// A state without data. Freezing it takes two messages: one that it has begun, and one to end.
+struct Frozen(Mutex<mpsc::Receiver<()>>);
+
+impl StateMachine for Frozen {
+    fn apply(&mut self, _: EntryId, _: &[u8]) -> Result<Bytes, FatalError> {
+        Ok(Bytes::new())
+    }
+
+    fn query(&self, _: &[u8]) -> Bytes {
+        Bytes::new()
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
+        self.0.lock().unwrap().iter().take(2).for_each(drop);
+        Ok(Box::new(Some(Bytes::new())))
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
+        snapshot.read_all().map(drop)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_ends_after_a_fetched_snapshot_has_outrun_that_of_the_node() {
+    let (network, roots) = (Loopback::network(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let leader = || start(&network, roots[0].path(), config(RaftConfig::new(1, vec![])));
+    let (first, (steps, stepped)) = (leader(), mpsc::sync_channel(0));
+    let second = Raft::builder(config(RaftConfig::join(2)))
+        .storage(FileStorage::open(roots[1].path()).unwrap())
+        .state_machine(Frozen(Mutex::new(stepped)))
+        .transport(network.join())
+        .start()
+        .unwrap();
+    let (node, promotion) = (NodeId::new(2).unwrap(), Promotion::Manual);
+    let learner = Change::AddLearner { node, address: "".into(), promotion };
+    fill(&first, 0..1).await;
+    first.change_membership(ChangeRequest::new([learner])).await.unwrap();
+    second.wait_applied(Index::new(2)).await.unwrap();
+    network.isolate(node);
+    // A new leader keeps no entries for a member that it has never heard.
+    first.shutdown().await;
+    let first = leader();
+    fill(&first, 0..50).await;
+    first.snapshot().await.unwrap();
+
+    second.compact_log();
+    steps.send(()).unwrap();
+    network.heal();
+    second.status().wait_for(|it| it.commit_index > Index::new(50)).await.unwrap();
+    drop(steps);
+    while second.metrics().snapshots().built == 0 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(timeout(Duration::from_secs(20), second.purge_blobs()).await, Ok(Ok(())));
+    assert_eq!(second.metrics().snapshots().count, 1);
     for node in [second, first] {
         node.shutdown().await;
     }

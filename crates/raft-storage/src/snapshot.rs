@@ -111,11 +111,14 @@ struct Published {
     at: Option<Time>,
     /// Read by a peer since the last removal of old ones.
     is_in_use: bool,
+    /// Whether a read for a peer has failed.
+    has_failed: bool,
 }
 
 impl Published {
     fn new(id: SnapshotId, manifest: Manifest, bytes: Bytes, list: Option<Arc<BlobList>>) -> Self {
-        Self { id, manifest: Arc::new(manifest), bytes, list, at: None, is_in_use: false }
+        let (at, is_in_use, has_failed) = Default::default();
+        Self { id, manifest: Arc::new(manifest), bytes, list, at, is_in_use, has_failed }
     }
 
     fn index(&self) -> Index {
@@ -356,6 +359,15 @@ impl SnapshotManager {
             if awaited.get(&group).is_some_and(|awaited| index(*awaited) <= index(id)) {
                 awaited.remove(&group);
             }
+        }
+    }
+
+    /// Records that the log will never refer to a snapshot that was built or fetched for it.
+    #[doc(hidden)]
+    pub fn note_outrun(&self, group: GroupId, id: SnapshotId) {
+        let state = &mut *self.state();
+        for awaited in [&mut state.built, &mut state.fetched] {
+            awaited.retain(|of, awaited| (*of, *awaited) != (group, id));
         }
     }
 

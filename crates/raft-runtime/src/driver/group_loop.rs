@@ -299,19 +299,13 @@ impl GroupLoop {
             }
             Input::Loaded(loaded) => self.node.handle_loaded(now, loaded),
             Input::Applied(applied, at) => self.handle_applied(now, applied, at),
-            Input::Captured(captured) => self.node.handle_captured(now, *captured),
+            Input::Captured(captured) => self.handle_captured(now, *captured),
             Input::Unreadable(reason) => self.watch.unreadable = Some(reason),
             Input::Met(peer, likeness) => self.met(now, peer, likeness)?,
             Input::MetLeader(peer, likeness) => self.met_leader(peer, likeness),
             Input::Compared(trouble) => self.note_comparison(trouble),
             Input::FetchFailed(reason) => self.watch.catch_up.fetch_failed(now, reason),
-            Input::Fetched(fetched) => {
-                self.node.handle_fetched(now, *fetched);
-                // An installed snapshot may leave nothing to capture for the callers that wait.
-                if let Some(newest) = self.node.state().log().snapshot().cloned() {
-                    self.end_snapshots(&Ok(newest));
-                }
-            }
+            Input::Fetched(fetched) => self.handle_fetched(now, *fetched),
             Input::Snapshot(answer) => self.request_snapshot(now, answer),
             Input::Compact => self.node.compact(now),
             Input::Purge(done) => {

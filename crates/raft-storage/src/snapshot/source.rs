@@ -1,6 +1,7 @@
 //! Reads a published snapshot: for a state machine with its blobs in their places, and for a peer
 //! chunk by chunk.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -21,9 +22,13 @@ impl SnapshotManager {
     /// Reads the chunk at this position of the manifest's list, which is its number minus one.
     fn read_chunk(&self, published: &Published, position: usize) -> Result<Bytes, SnapshotError> {
         let path = self.path(&published.name(), "data");
-        let file = self.disk.open(&path, OpenMode::Read);
-        let file = file.map_err(|error| failed("open", &path, &error))?;
-        let read = read_verified(file.as_ref(), &path, published.manifest.chunks[position]);
+        let read = match self.disk.open(&path, OpenMode::Read) {
+            Ok(file) => read_verified(file.as_ref(), &path, published.manifest.chunks[position]),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(SnapshotError::Malformed(format!("{}: missing", path.display())))
+            }
+            Err(error) => Err(failed("open", &path, &error)),
+        };
         read.map_err(|error| self.unpublish_if_damaged(published, error))
     }
 
@@ -37,6 +42,12 @@ impl SnapshotManager {
         let read = ids.iter().try_for_each(|id| reader.read(&self.blobs, *id, out));
         read.inspect_err(|error| self.state().stats.last_error = Some(error.to_string()))
             .map_err(|error| self.unpublish_if_damaged(published, error))
+    }
+
+    /// Whether a snapshot is here, and no read of it for a peer has failed.
+    #[doc(hidden)]
+    pub fn can_serve(&self, group: GroupId, id: SnapshotId) -> bool {
+        self.state().published.get(&(group, id)).is_some_and(|held| !held.has_failed)
     }
 
     /// No longer lists a snapshot that is damaged, so that a fetch or a build may replace it.
@@ -66,14 +77,20 @@ impl ChunkStore for SnapshotManager {
     fn chunk(&self, group: GroupId, id: SnapshotId, number: u32) -> Result<Chunk, SnapshotError> {
         let published = self.find(group, id, true)?;
         let count = published.manifest.chunks.len();
+        let note_failure = |_: &SnapshotError| {
+            self.state().published.entry((group, id)).and_modify(|held| held.has_failed = true);
+        };
         let bytes = match (number as usize).checked_sub(1) {
             None => published.bytes,
-            Some(position) if position < count => self.read_chunk(&published, position)?,
+            Some(position) if position < count => {
+                self.read_chunk(&published, position).inspect_err(note_failure)?
+            }
             Some(position) => {
                 let run = published.list.as_ref().and_then(|list| list.run(position - count));
                 let run = run.ok_or(SnapshotError::Gone)?;
                 let mut bytes = Vec::with_capacity(run.iter().map(|id| id.size()).sum());
-                self.read_blobs(&published, &mut BlobReader::new(group), run, &mut bytes)?;
+                self.read_blobs(&published, &mut BlobReader::new(group), run, &mut bytes)
+                    .inspect_err(note_failure)?;
                 bytes.into()
             }
         };

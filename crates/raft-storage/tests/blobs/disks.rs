@@ -120,8 +120,10 @@ fn a_failed_open_keeps_the_snapshot_and_counts_as_damage_unless_the_process_is_a
     for (number, damaged) in [(no_memory, 0), (of_system, 0), (of_process, 0), (EIO, 1)] {
         let (disk, manager) = watched(Node::default(), FILE_BYTES);
         let meta = record(&manager, 2, &[1]).unwrap();
+        assert!(manager.can_serve(GROUP, meta.id));
         disk.calls().failure = Some(("open", number));
         assert!(matches!(manager.chunk(GROUP, meta.id, 2), Err(SnapshotError::Io(_))));
+        assert!(!manager.can_serve(GROUP, meta.id));
         disk.calls().failure = None;
         manager.chunk(GROUP, meta.id, 2).unwrap();
         let stats = manager.stats();
@@ -173,4 +175,16 @@ fn a_fetch_that_cannot_write_frees_the_blobs_that_an_earlier_process_has_fetched
     fetch((&from, &to), &meta, ALL).unwrap_err();
     to.remove_old(GROUP);
     assert_eq!(disk.0.stored_values(), 0);
+}
+
+#[cfg(unix)]
+#[test]
+fn data_that_is_missing_is_damage_and_data_that_cannot_be_opened_may_come_back() {
+    for (number, left) in [(ENOENT, 0), (EIO, 1)] {
+        let (disk, manager) = watched(Node::default(), FILE_BYTES);
+        let meta = record(&manager, 2, &[1]).unwrap();
+        disk.calls().failure = Some(("open other", number));
+        manager.chunk(GROUP, meta.id, 1).unwrap_err();
+        assert_eq!((manager.stats().count, manager.can_serve(GROUP, meta.id)), (left, false));
+    }
 }

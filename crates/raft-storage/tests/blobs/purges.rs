@@ -162,3 +162,16 @@ fn a_purge_fails_while_the_snapshot_of_the_log_is_damaged() {
     record(&manager, 4, &[2, 3]).unwrap();
     assert_eq!((manager.is_purging(GROUP), node.find(1)), (false, None));
 }
+
+#[test]
+fn a_purge_waits_for_an_older_build_only_until_the_log_is_known_to_be_further() {
+    let manager = Node::default().start();
+    record(&manager, 5, &[2]).unwrap();
+    let late = manager.build(GROUP, &capture(3), &mut state(&[1])).unwrap();
+    manager.purge_blobs(GROUP);
+    manager.remove_old(GROUP);
+    assert!(manager.is_purging(GROUP));
+    manager.note_outrun(GROUP, late.id);
+    manager.remove_old(GROUP);
+    assert_eq!((manager.list_of(GROUP).len(), manager.is_purging(GROUP)), (1, false));
+}

@@ -1,6 +1,6 @@
 //! Serves the callers that ask for a snapshot, and orders the snapshots of the members.
 
-use raft_core::{Applied, Index, NodeId, SnapshotError, SnapshotMeta, Time};
+use raft_core::{Applied, Captured, Fetched, Index, NodeId, SnapshotError, SnapshotMeta, Time};
 
 use super::GroupLoop;
 use crate::driver::snapshot_thread;
@@ -23,11 +23,34 @@ impl GroupLoop {
         }
     }
 
-    /// Takes another snapshot if a read has found that of the log damaged, because a follower
-    /// needs one. That takes an applied entry after the damaged one.
+    pub(super) fn handle_captured(&mut self, now: Time, captured: Captured) {
+        captured.snapshot().inspect(|snapshot| self.release_if_outrun(snapshot));
+        self.node.handle_captured(now, captured);
+    }
+
+    pub(super) fn handle_fetched(&mut self, now: Time, fetched: Fetched) {
+        self.release_if_outrun(fetched.snapshot());
+        self.node.handle_fetched(now, fetched);
+        // An installed snapshot may leave nothing to capture for the callers that wait.
+        if let Some(newest) = self.node.state().log().snapshot().cloned() {
+            self.end_snapshots(&Ok(newest));
+        }
+    }
+
+    /// The storage keeps a new snapshot until the log names it or another one. It must not wait for
+    /// that if the log is further already.
+    fn release_if_outrun(&self, snapshot: &SnapshotMeta) {
+        let named = self.node.state().log().snapshot().filter(|named| named.id != snapshot.id);
+        if named.is_some_and(|named| named.last_included.index >= snapshot.last_included.index) {
+            self.watch.snapshots.note_outrun(self.group, snapshot.id);
+        }
+    }
+
+    /// Takes another snapshot if that of the log cannot be read, because a follower needs one. That
+    /// takes an applied entry after the damaged one.
     pub(super) fn replace_damaged_snapshot(&mut self) {
-        let intact = self.watch.snapshots.list_of(self.group);
-        if self.node.state().log().snapshot().is_some_and(|named| !intact.contains(named)) {
+        let named = self.node.state().log().snapshot();
+        if named.is_some_and(|named| !self.watch.snapshots.can_serve(self.group, named.id)) {
             self.node.capture(self.clock.now());
         }
     }
