@@ -165,6 +165,8 @@ pub use self::session::{Call, CallTag, ClientSession};
 pub use self::session::{Execution, SessionError, SessionLimits, SessionTable, SessionTag};
 pub use self::snapshot::{Chunk, ChunkSink, ChunkStore, FetchOutcome, SnapshotMeta};
 pub use self::state::RaftState;
+#[doc(hidden)]
+pub use self::state_machine::BlobStore;
 pub use self::state_machine::{
     Awaited, Blob, BlobId, Durable, FatalError, Fingerprint, InMemoryStateMachine, SnapshotCursor,
     SnapshotError, SnapshotItems, SnapshotPart, SnapshotParts, SnapshotSource, Splittable,

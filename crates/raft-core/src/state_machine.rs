@@ -17,6 +17,8 @@ use core::mem;
 
 use bytes::Bytes;
 
+#[doc(hidden)]
+pub use self::blob::BlobStore;
 pub use self::blob::{Blob, BlobId, SnapshotPart, SnapshotParts};
 pub use self::in_memory::InMemoryStateMachine;
 pub use self::items::SnapshotItems;
@@ -141,6 +143,13 @@ pub trait StateMachine: Send + 'static {
     /// stops the node, as an unknown command should.
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {
         None
+    }
+
+    /// Offers the files of blobs, before any other call. If the state machine returns `true`,
+    /// [`restore`](Self::restore) gets the snapshots of its node without the bytes of their blobs.
+    #[doc(hidden)]
+    fn take_blob_store(&mut self, _blobs: Box<dyn BlobStore>) -> bool {
+        false
     }
 }
 

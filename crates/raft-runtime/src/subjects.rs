@@ -6,6 +6,8 @@
 /// What a state machine and its clients use beyond [`State`](crate::State): snapshots, requests of
 /// sessions, and the check of types before a release.
 pub mod application {
+    #[doc(hidden)]
+    pub use raft_core::BlobStore;
     pub use raft_core::{
         Awaited, Blob, BlobId, Durable, EntryId, Fingerprint, InMemoryStateMachine, Index,
         SessionTag, SnapshotCursor, SnapshotItems, SnapshotMeta, SnapshotPart, SnapshotParts,

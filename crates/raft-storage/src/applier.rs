@@ -24,10 +24,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use raft_core::codec::{decode_membership, put_varint};
 use raft_core::{
-    Applied, Apply, Awaited, Capture, Checksum, Entry, EntryId, Execution, FatalError, Fingerprint,
-    GroupId, Index, Payload, PayloadKind, Restore, SessionError, SessionTable, SessionTag,
-    SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotPart, SnapshotSource, Splittable,
-    StateMachine, Ticket,
+    Applied, Apply, Awaited, BlobStore, Capture, Checksum, Entry, EntryId, Execution, FatalError,
+    Fingerprint, GroupId, Index, Payload, PayloadKind, Restore, SessionError, SessionTable,
+    SessionTag, SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotPart, SnapshotSource,
+    Splittable, StateMachine, Ticket,
 };
 
 pub use self::effects::{Effect, Effects, LogPosition, Placing};
@@ -64,6 +64,8 @@ pub struct Applier {
     /// The entry after which the host wants a fingerprint, and the one that was taken there.
     check: (Index, Option<Fingerprint>),
     is_verified: bool,
+    /// Whether the state machine keeps its blobs in the files of its node.
+    holds_blobs: bool,
     pulse: Arc<Pulse>,
 }
 
@@ -127,6 +129,7 @@ impl Applier {
             waiting: BTreeMap::new(),
             check: (Index::ZERO, None),
             is_verified: false,
+            holds_blobs: false,
             pulse: Arc::default(),
         }
     }
@@ -134,6 +137,19 @@ impl Applier {
     #[doc(hidden)]
     pub fn pulse(&self) -> Arc<Pulse> {
         Arc::clone(&self.pulse)
+    }
+
+    /// Offers the files of blobs to the state machine, before it gets a snapshot.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_blob_store(mut self, blobs: Box<dyn BlobStore>) -> Self {
+        Self { holds_blobs: self.machine.take_blob_store(blobs), ..self }
+    }
+
+    /// Whether snapshots have to come [without blobs](crate::SnapshotManager::open_without_blobs).
+    #[doc(hidden)]
+    pub const fn holds_blobs(&self) -> bool {
+        self.holds_blobs
     }
 
     /// Whether payloads were compared with their checksums already

@@ -87,7 +87,14 @@ pub fn bootstrap_group(
         membership.clone().restored_from(history, FIRST)
     };
     let snapshot = read_ahead(&mut source, |source| {
-        manager.build_with(group, FIRST, membership, source, Cache::Bypassed)
+        if !manager.has_files_of(group) || !manager.list_of(group).is_empty() {
+            return manager.build_with(group, FIRST, membership, source, Cache::Bypassed);
+        }
+        // The state machine has put its blobs here, so the snapshot only names them. The history
+        // still depends on all bytes, because other members may have them in memory.
+        while source.next_chunk()?.is_some() {}
+        let parts = machine.snapshot().map_err(SnapshotError::io)?;
+        manager.build_with(group, FIRST, membership, &mut framed_alone(parts), Cache::Bypassed)
     });
     snapshot.map(begin_with).map_err(BootstrapError::Snapshot)
 }

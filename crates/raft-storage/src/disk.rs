@@ -102,6 +102,9 @@ pub trait DiskFile: Send {
 
     /// Requests that the next read comes from the medium and not from the page cache. Best effort.
     fn drop_cache(&self) -> io::Result<()>;
+
+    /// Announces a read, so that the medium can work on several at once. Best effort.
+    fn read_soon(&self, _offset: u64, _len: u64) {}
 }
 
 /// A lock, released when it is dropped.
@@ -295,6 +298,13 @@ impl DiskFile for RealFile {
 
     fn drop_cache(&self) -> io::Result<()> {
         system::drop_cache(&self.file).unwrap_or(Ok(()))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_soon(&self, offset: u64, len: u64) {
+        let len = std::num::NonZero::new(len);
+        // If this fails, the read only takes longer.
+        let _ = rustix::fs::fadvise(&self.file, offset, len, rustix::fs::Advice::WillNeed);
     }
 }
 

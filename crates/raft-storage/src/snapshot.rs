@@ -669,29 +669,18 @@ impl SnapshotManager {
 
     /// Loads a snapshot of an earlier process, or records that it is damaged.
     fn load(&self, path: &Path) {
-        let named = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
-        let read = read_file(self.disk.as_ref(), path).map_err(|error| error.to_string());
-        let checked = read.and_then(|bytes| {
-            let decoded = Manifest::decode(&bytes);
-            let (manifest, id) = decoded.map_err(|why| format!("{}: {why}", path.display()))?;
-            let list = self.check_files(named, &manifest, id)?;
-            Ok(Published::new(id, manifest, bytes, list))
-        });
-        let mut state = self.state();
+        let (checked, mut state) = (self.read(path, true), self.state());
         match checked {
             Ok(held) => drop(state.published.insert((held.manifest.group, held.id), held)),
-            Err(why) => state.note_damage(named.into(), why),
+            Err(why) => state.note_damage(name_of(path).into(), why),
         }
     }
 
-    /// Checks that the manifest has the name of its snapshot, and that its data and its blobs
-    /// exist. Returns their list.
-    fn check_files(
-        &self,
-        named: &str,
-        manifest: &Manifest,
-        id: SnapshotId,
-    ) -> Result<Option<Arc<BlobList>>, String> {
+    /// Reads a manifest. It must have the name of its snapshot, whose data must exist.
+    fn read(&self, path: &Path, needs_blobs: bool) -> Result<Published, String> {
+        let bytes = read_file(self.disk.as_ref(), path).map_err(|error| error.to_string())?;
+        let decoded = Manifest::decode(&bytes).map_err(|why| format!("{}: {why}", path.display()));
+        let ((manifest, id), named) = (decoded?, name_of(path));
         let own = name(manifest.group, manifest.last_included.index.get(), id);
         if own != named {
             return Err(format!("{}: it is of {own}", self.path(named, "manifest").display()));
@@ -705,12 +694,17 @@ impl SnapshotManager {
             return Err(format!("{}: {found} bytes, not {expected}", path.display()));
         }
         let of = (manifest.group, manifest.last_included.index);
-        let pin = |list| self.blobs.check(of.0, &list).map(|()| self.blobs.pin(of, list));
-        let list = read_list(file.as_ref(), &path, manifest);
-        list.and_then(|list| list.map(pin).transpose()).map_err(|error| match error {
-            SnapshotError::Malformed(why) => why,
-            SnapshotError::Io(_) | SnapshotError::Gone | _ => error.to_string(),
-        })
+        let pin = |list| {
+            let checked = if needs_blobs { self.blobs.check(of.0, &list) } else { Ok(()) };
+            checked.map(|()| self.blobs.pin(of, list))
+        };
+        let list = read_list(file.as_ref(), &path, &manifest);
+        let list =
+            list.and_then(|list| list.map(pin).transpose()).map_err(|error| match error {
+                SnapshotError::Malformed(why) => why,
+                SnapshotError::Io(_) | SnapshotError::Gone | _ => error.to_string(),
+            })?;
+        Ok(Published::new(id, manifest, bytes, list))
     }
 
     /// Removes the files that no snapshot needs: those of interrupted builds, drafts, data without
@@ -780,6 +774,11 @@ impl State {
 /// The name of a snapshot, without an ending. Sorts by group and index.
 fn name(group: GroupId, index: u64, id: SnapshotId) -> String {
     format!("{group}-{index:016x}-{:032x}", id.get())
+}
+
+/// The name of the snapshot whose manifest this is.
+fn name_of(manifest: &Path) -> &str {
+    manifest.file_stem().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
 impl std::fmt::Debug for SnapshotManager {

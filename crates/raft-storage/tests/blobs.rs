@@ -1,6 +1,7 @@
 //! Snapshots with blobs: each is written and sent once, and stays for as long as it is needed.
 
 mod disks;
+mod holds;
 mod purges;
 
 use std::collections::BTreeMap;

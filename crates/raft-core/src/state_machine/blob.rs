@@ -1,6 +1,7 @@
 //! Blobs: large parts of a snapshot that a node stores once and that later snapshots only name.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
@@ -105,6 +106,37 @@ impl fmt::Debug for Blob {
             .field("since", &self.since)
             .finish_non_exhaustive()
     }
+}
+
+/// The files in which a node has the blobs of a group, for a state machine that does not keep them
+/// in memory. Any method may wait for the disk.
+///
+/// A blob stays while a snapshot names it, or while a [`hold`](Self::hold) exists from before it
+/// was last written or [kept](Self::keep). No hold outlasts its process.
+#[doc(hidden)]
+pub trait BlobStore: Send + Sync {
+    /// The verified bytes of a blob. An error names file and offset.
+    fn read(&self, id: BlobId) -> Result<Bytes, SnapshotError>;
+
+    /// Lets the disk begin to read these blobs.
+    fn read_soon(&self, ids: &[BlobId]);
+
+    /// Makes blobs durable, unless an intact copy is. The caller has computed their ids.
+    fn write(&self, blobs: &[(BlobId, Bytes)]) -> Result<(), SnapshotError>;
+
+    /// Keeps what is written or kept from now on, until the result is dropped.
+    fn hold(&self) -> Box<dyn Send + Sync>;
+
+    /// Puts blobs under all present holds. Returns the positions of those that are missing or have
+    /// failed a read.
+    fn keep(&self, ids: &[BlobId]) -> Vec<usize>;
+
+    /// Reads the next file in turn, and those that show damage. Returns the size of the former, and
+    /// the first damage.
+    fn scrub(&self) -> (u64, Option<SnapshotError>);
+
+    /// How often a blob that counted as intact has failed a read.
+    fn failures(&self) -> u64;
 }
 
 /// What [`SnapshotSource::next_part`] gives.

@@ -5,8 +5,8 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 
 use super::{
-    Awaited, Durable, FatalError, Fingerprint, SnapshotError, SnapshotSource, Splittable,
-    StateMachine,
+    Awaited, BlobStore, Durable, FatalError, Fingerprint, SnapshotError, SnapshotSource,
+    Splittable, StateMachine,
 };
 use crate::EntryId;
 
@@ -62,5 +62,9 @@ impl StateMachine for Box<dyn StateMachine> {
 
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {
         (**self).splittable()
+    }
+
+    fn take_blob_store(&mut self, blobs: Box<dyn BlobStore>) -> bool {
+        (**self).take_blob_store(blobs)
     }
 }

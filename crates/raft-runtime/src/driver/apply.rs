@@ -57,6 +57,7 @@ pub(crate) struct Application {
     span: tracing::Span,
     queue: Arc<PoolQueue>,
     manager: Arc<SnapshotManager>,
+    holds_blobs: bool,
     pool: Pool,
 }
 
@@ -99,7 +100,7 @@ impl Application {
         ApplySettings { pool, backlog_bytes_max, registry, comparisons, has_feed }: ApplySettings,
     ) -> Self {
         let (id, span) = (group.id, group.span.clone());
-        let pulse = applier.pulse();
+        let (pulse, holds_blobs) = (applier.pulse(), applier.holds_blobs());
         let worker = Worker {
             applier,
             group,
@@ -122,7 +123,7 @@ impl Application {
         let (jobs, pending) = (Mutex::default(), AtomicUsize::new(0));
         let (worker, done, is_loading) = (Mutex::new(worker), 0.into(), false.into());
         let queue = Arc::new(PoolQueue { jobs, pending, worker, done, is_loading, pulse });
-        Self { group: id, span, queue, manager, pool }
+        Self { group: id, span, queue, manager, holds_blobs, pool }
     }
 
     pub(crate) fn submit(&self, job: Job) {
@@ -154,7 +155,11 @@ impl Application {
     /// Opens the snapshot immediately: until it is restored, newer ones may replace it, and only an
     /// open snapshot is not deleted.
     pub(crate) fn submit_restore(&self, restore: Restore) {
-        let source = self.manager.open_source(self.group, restore.snapshot().id);
+        let source = if self.holds_blobs {
+            self.manager.open_without_blobs(self.group, restore.snapshot())
+        } else {
+            self.manager.open_source(self.group, restore.snapshot().id)
+        };
         self.submit(Job::Restore(restore, source));
     }
 

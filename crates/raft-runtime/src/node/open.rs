@@ -96,9 +96,15 @@ pub(crate) fn restore_state(
     log: &Restored,
 ) -> Result<Applier, StartError> {
     let fault = |halt: FatalError| StartError::Snapshot(halt.to_string());
-    let applier = state().with_copies(group, Arc::clone(copies));
+    let blobs = manager.blob_store(group, random_u64()?);
+    let applier = state().with_copies(group, Arc::clone(copies)).with_blob_store(blobs);
     let Some(meta) = &log.snapshot else { return applier.recover(log, None).map_err(fault) };
-    let mut source = manager.open_source(group, meta.id).map_err(|error| {
+    let source = if applier.holds_blobs() {
+        manager.open_without_blobs(group, meta)
+    } else {
+        manager.open_source(group, meta.id)
+    };
+    let mut source = source.map_err(|error| {
         let last = meta.last_included;
         StartError::Snapshot(format!("snapshot up to {last}, which the log requires: {error}"))
     })?;

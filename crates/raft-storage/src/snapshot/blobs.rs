@@ -7,18 +7,20 @@
 //!   whenever it is read. So the file of another past cannot give a wrong value.
 //! * A blob that fails a read is *suspect*: the next build or fetch that needs it writes it again.
 //!   It is kept until then, because the failure may pass.
+//! * A state machine may keep its blobs here instead of in memory (`blobs/store.rs`).
 
 mod fetch;
 mod file;
 mod id;
 mod list;
 mod read;
+mod store;
 mod sweep;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::RandomState;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use raft_core::{BlobId, GroupId, Index, SnapshotError};
@@ -29,13 +31,17 @@ use self::file::Row;
 pub use self::id::{blob_id, read_blob};
 pub(super) use self::list::{BlobList, ListEncoder, ListMeta};
 pub(super) use self::read::BlobReader;
-use self::sweep::LastFetch;
+use self::store::Holds;
 pub(super) use self::sweep::Sweep;
+use self::sweep::{LastFetch, Purge};
 use super::files::failed;
 use crate::disk::Disk;
 
 /// A file is closed at this size.
 const FILE_BYTES: u64 = 64 << 20;
+
+/// A pass over a list takes the lock for this many blobs at a time, about a millisecond.
+const STEP_BLOBS: usize = 4096;
 
 /// The blobs of all groups. Blocking.
 pub(super) struct Blobs {
@@ -48,6 +54,8 @@ pub(super) struct Blobs {
     /// The number of blobs that an error of the disk has made suspect.
     pub(super) unreadable: AtomicU64,
     groups: Mutex<BTreeMap<GroupId, Stock>>,
+    /// The number of threads that wait for `groups`.
+    waiting: AtomicUsize,
 }
 
 /// The blobs of one group.
@@ -56,6 +64,11 @@ struct Stock {
     places: Places,
     /// The length of each file, by its number.
     files: BTreeMap<u64, u64>,
+    /// The files whose tables could not be read. They may have the only copy of a missing blob.
+    unloaded: BTreeSet<u64>,
+    holds: Holds,
+    /// How often a blob has become suspect.
+    failures: u64,
     /// The lists of snapshots and fetches, with their last entries. Each keeps its blobs for as
     /// long as it exists.
     pins: Vec<(Index, Weak<BlobList>)>,
@@ -63,8 +76,8 @@ struct Stock {
     has_built_since_fetch: bool,
     /// The files that this round of scrubs has yet to read; `None` before the first round.
     unscrubbed: Option<Vec<u64>>,
-    /// Set while sweeps leave no garbage at all: until no list from before this entry is left.
-    purge: Option<Index>,
+    /// Set while sweeps leave no garbage at all.
+    purge: Option<Purge>,
 }
 
 #[expect(
@@ -78,6 +91,8 @@ struct Place {
     file: u64,
     offset: u32,
     checksum: u32,
+    /// The newest hold when a state machine wrote or kept the blob; zero if none has.
+    hold: u32,
     is_suspect: bool,
     /// Set while a sweep looks for garbage.
     is_listed: bool,
@@ -99,7 +114,7 @@ impl Stock {
 
 impl Blobs {
     pub(super) fn new(disk: Arc<dyn Disk>, directory: PathBuf) -> Self {
-        let (next_file, stored_bytes, unreadable, groups) = Default::default();
+        let (next_file, stored_bytes, unreadable, groups, waiting) = Default::default();
         Self {
             disk,
             directory,
@@ -108,6 +123,7 @@ impl Blobs {
             stored_bytes,
             unreadable,
             groups,
+            waiting,
         }
     }
 
@@ -123,6 +139,9 @@ impl Blobs {
         let table = table.and_then(|file| file::read_table(&*file, path));
         let (rows, bytes) = table.as_ref().map_or((&[][..], 0), |(rows, bytes)| (rows, *bytes));
         self.add_file(group, number, rows, bytes);
+        if table.is_err() {
+            self.with(group, |stock| stock.unloaded.insert(number));
+        }
         table.map(drop)
     }
 
@@ -132,16 +151,33 @@ impl Blobs {
         self.with(group, |stock| {
             stock.files.insert(file, bytes);
             let mut offset = 0;
-            for &Row { id, checksum } in rows {
-                let place = Place { file, offset, checksum, is_suspect: false, is_listed: false };
-                stock.places.insert(id, place);
+            for &Row { id, checksum, is_held } in rows {
+                let hold = if is_held { stock.holds.newest } else { 0 };
+                let new =
+                    Place { file, offset, checksum, hold, is_suspect: false, is_listed: false };
+                let place = stock.places.entry(id).or_insert(new);
+                *place = Place { hold: hold.max(place.hold), is_listed: place.is_listed, ..new };
                 offset += u32::try_from(id.size()).expect("a blob is small");
             }
         });
     }
 
     fn groups(&self) -> MutexGuard<'_, BTreeMap<GroupId, Stock>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+        let groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
+        groups
+    }
+
+    /// Works on many items. Readers get the lock in between, which it would not grant them by
+    /// itself.
+    fn in_steps<T>(&self, group: GroupId, items: &[T], mut work: impl FnMut(&mut Stock, &T)) {
+        for step in items.chunks(STEP_BLOBS) {
+            for _ in (0..STEP_BLOBS).take_while(|_| self.waiting.load(Ordering::Relaxed) > 0) {
+                std::thread::yield_now();
+            }
+            self.with(group, |stock| step.iter().for_each(|item| work(stock, item)));
+        }
     }
 
     fn with<T>(&self, group: GroupId, work: impl FnOnce(&mut Stock) -> T) -> T {
@@ -171,7 +207,10 @@ impl Blobs {
 
     /// Checks that all blobs of a list are stored and not suspect, without reading them.
     pub(super) fn check(&self, group: GroupId, list: &BlobList) -> Result<(), SnapshotError> {
-        let lacking = self.with(group, |stock| list.ids().find(|id| !stock.has(*id)));
+        let mut lacking = None;
+        self.in_steps(group, &list.blobs, |stock, it| {
+            lacking = lacking.or_else(|| (!stock.has(it.id)).then_some(it.id));
+        });
         lacking.map_or(Ok(()), |id| Err(self.missing(group, id)))
     }
 

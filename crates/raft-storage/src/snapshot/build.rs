@@ -1,10 +1,11 @@
 //! Builds a snapshot: writes its data, and those of its blobs that this node lacks.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use raft_core::{
-    Capture, EntryId, GroupId, Membership, SnapshotError, SnapshotMeta, SnapshotPart,
+    BlobId, Capture, EntryId, GroupId, Membership, SnapshotError, SnapshotMeta, SnapshotPart,
     SnapshotSource,
 };
 
@@ -109,6 +110,7 @@ impl SnapshotManager {
         data: &mut Writer,
     ) -> Result<Option<(ListMeta, BlobList)>, SnapshotError> {
         let (mut list, mut blobs) = (ListEncoder::default(), BlobWriter::new(&self.blobs, group));
+        let mut unreadable = BTreeMap::new();
         while let Some(part) = source.next_part()? {
             let blob = match part {
                 SnapshotPart::Blob(blob) => blob,
@@ -118,13 +120,18 @@ impl SnapshotManager {
                 }
             };
             if list.is_empty()
-                && let Err(damage) = self.blobs.scrub(group, last_included.index.get())
+                && let Some(damage) = self.blobs.scrub_for_build(group, last_included.index.get())
             {
                 self.state().note_blob_error(&damage);
             }
             list.push(data.offset(), &blob);
-            if !blobs.has(blob.id()) {
-                blobs.push(blob.id(), &read_blob(blob)?)?;
+            let id = blob.id();
+            if !blobs.has(id) {
+                match read_blob(blob) {
+                    Ok(bytes) => blobs.push(id, &bytes)?,
+                    Err(error) if self.blobs.is_held(group) => drop(unreadable.insert(id, error)),
+                    Err(error) => return Err(error),
+                }
             }
             if blobs.is_full() {
                 blobs.close()?;
@@ -133,11 +140,31 @@ impl SnapshotManager {
         if list.is_empty() {
             return Ok(None);
         }
+        self.must_be_lost_already(group, unreadable)?;
         blobs.close()?;
         let file_bytes = self.blobs.file_bytes.load(Ordering::Relaxed);
         let run_bytes = file_bytes.div_ceil(2).min(CHUNK_BYTES as u64);
         let meta = ListMeta { offset: data.offset(), run_bytes };
         Ok(Some((meta, list.finish(meta, |bytes| data.write(bytes))?)))
+    }
+
+    /// A state machine that holds blobs goes on without one that has no intact copy, and so do its
+    /// snapshots. But none may replace a log that still has the bytes.
+    fn must_be_lost_already(
+        &self,
+        group: GroupId,
+        mut unreadable: BTreeMap<BlobId, SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        let state = self.state();
+        let named = state.named.get(&group).filter(|_| !unreadable.is_empty()).and_then(|id| {
+            let intact = state.published.get(&(group, *id)).map(|it| &it.list);
+            intact.or_else(|| state.damaged_lists.get(&(group, *id)))?.clone()
+        });
+        drop(state);
+        for id in named.iter().flat_map(|list| list.ids()) {
+            unreadable.remove(&id);
+        }
+        unreadable.into_values().next().map_or(Ok(()), Err)
     }
 
     fn publish_built(

@@ -7,18 +7,39 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use raft_core::{
-    Blob, BlobId, Chunk, ChunkStore, GroupId, SnapshotError, SnapshotId, SnapshotPart,
-    SnapshotSource,
+    Blob, BlobId, Chunk, ChunkStore, GroupId, SnapshotError, SnapshotId, SnapshotMeta,
+    SnapshotPart, SnapshotSource,
 };
 
 use super::blobs::BlobReader;
 use super::compression::decompress;
 use super::files::{failed, read_verified};
 use super::manifest::CHUNK_BYTES;
-use super::{Published, SnapshotManager};
+use super::{Published, SnapshotManager, name};
 use crate::disk::OpenMode;
 
 impl SnapshotManager {
+    /// As [`open_source`](Self::open_source), without the bytes of the blobs: for a state machine
+    /// that has taken the [`blob_store`](Self::blob_store). Some may be missing, which it can mend.
+    #[doc(hidden)]
+    pub fn open_without_blobs(
+        self: &Arc<Self>,
+        group: GroupId,
+        meta: &SnapshotMeta,
+    ) -> Result<Box<dyn SnapshotSource>, SnapshotError> {
+        let published = self.find(group, meta.id, false).or_else(|error| {
+            let (name, _names) =
+                (name(group, meta.last_included.index.get(), meta.id), self.names());
+            let published = self.read(&self.path(&name, "manifest"), false).or(Err(error))?;
+            let mut state = self.state();
+            state.damaged.remove(&name);
+            state.published.insert((group, meta.id), published.clone());
+            drop(state);
+            Ok(published)
+        })?;
+        Ok(Box::new(Source { has_blobs: false, ..Source::new(Arc::clone(self), published) }))
+    }
+
     /// Reads the chunk at this position of the manifest's list, which is its number minus one.
     fn read_chunk(&self, published: &Published, position: usize) -> Result<Bytes, SnapshotError> {
         let path = self.path(&published.name(), "data");
@@ -108,6 +129,8 @@ pub(super) struct Source {
     manager: Arc<SnapshotManager>,
     published: Published,
     reader: BlobReader,
+    /// Whether the bytes of the blobs are in their places.
+    has_blobs: bool,
     next_chunk: usize,
     next_blob: usize,
     /// What is left of the last chunk.
@@ -125,7 +148,16 @@ enum Next {
 impl Source {
     pub(super) fn new(manager: Arc<SnapshotManager>, published: Published) -> Self {
         let (reader, chunk) = (BlobReader::new(published.manifest.group), Bytes::new());
-        Self { manager, published, reader, next_chunk: 0, next_blob: 0, chunk, offset: 0 }
+        Self {
+            manager,
+            published,
+            reader,
+            has_blobs: true,
+            next_chunk: 0,
+            next_blob: 0,
+            chunk,
+            offset: 0,
+        }
     }
 
     fn next(&mut self) -> Result<Option<Next>, SnapshotError> {
@@ -173,7 +205,8 @@ impl SnapshotSource for Source {
                     return Ok(Some(bytes));
                 }
                 Some(Next::Bytes(bytes)) => out.extend_from_slice(&bytes),
-                Some(Next::Blob(id, _)) => self.read_blob(id, &mut out)?,
+                Some(Next::Blob(id, _)) if self.has_blobs => self.read_blob(id, &mut out)?,
+                Some(Next::Blob(id, _)) => self.note_loaded(id.size()),
             }
         }
         Ok((!out.is_empty()).then(|| out.into()))

@@ -27,6 +27,8 @@ pub(super) const ROW_BYTES: usize = BlobId::ENCODED_BYTES + 4;
 pub(super) struct Row {
     pub(super) id: BlobId,
     pub(super) checksum: u32,
+    /// Whether a state machine has written it. The file does not say so.
+    pub(super) is_held: bool,
 }
 
 /// Blobs are collected up to this size for one write.
@@ -63,6 +65,7 @@ pub(super) fn read_table(
     let row = |&[id @ .., a, b, c, d]: &[u8; ROW_BYTES]| Row {
         id: BlobId::from_bytes(id),
         checksum: u32::from_le_bytes([a, b, c, d]),
+        is_held: false,
     };
     let rows: Vec<_> = table[..rows_bytes].as_chunks().0.iter().map(row).collect();
     let content: u64 = rows.iter().map(|row| row.id.size() as u64).sum();
@@ -89,6 +92,8 @@ fn encode_table(rows: &[Row]) -> Vec<u8> {
 pub(in crate::snapshot) struct BlobWriter {
     blobs: Arc<Blobs>,
     group: GroupId,
+    /// Whether it writes for a state machine.
+    pub(super) is_held: bool,
     draft: Option<Draft>,
 }
 
@@ -108,7 +113,7 @@ struct Draft {
 
 impl BlobWriter {
     pub(in crate::snapshot) fn new(blobs: &Arc<Blobs>, group: GroupId) -> Self {
-        Self { blobs: Arc::clone(blobs), group, draft: None }
+        Self { blobs: Arc::clone(blobs), group, is_held: false, draft: None }
     }
 
     /// Whether a blob is stored, or will be once the open file is closed.
@@ -134,7 +139,7 @@ impl BlobWriter {
         bytes: &[u8],
     ) -> Result<(), SnapshotError> {
         let mut draft = self.draft.take().map_or_else(|| self.create(), Ok)?;
-        draft.rows.push(Row { id, checksum: checksum(bytes).get() });
+        draft.rows.push(Row { id, checksum: checksum(bytes).get(), is_held: self.is_held });
         draft.ids.insert(id);
         draft.buffer.extend_from_slice(bytes);
         if draft.buffer.len() >= BUFFER_BYTES {

@@ -103,7 +103,7 @@ impl BlobList {
         Ok(Self::new(blobs, meta))
     }
 
-    pub(super) fn ids(&self) -> impl Iterator<Item = BlobId> {
+    pub(in crate::snapshot) fn ids(&self) -> impl Iterator<Item = BlobId> {
         self.blobs.iter().map(|listed| listed.id)
     }
 

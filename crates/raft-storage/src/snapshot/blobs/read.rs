@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
+use std::mem::replace;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
@@ -74,28 +75,41 @@ impl Blobs {
         self.check(group, list)
     }
 
-    /// Reads the next few files in turn, those that are gone or have changed their length, and
-    /// those with a suspect blob, whose neighbours may be damaged too.
-    ///
-    /// # Errors
-    ///
-    /// The first failure; all bad blobs of these files are suspect then.
-    pub(in crate::snapshot) fn scrub(
+    /// The scrub of a build. A state machine that holds blobs asks for its own.
+    pub(in crate::snapshot) fn scrub_for_build(
         &self,
         group: GroupId,
         start: u64,
-    ) -> Result<(), SnapshotError> {
-        let bytes = SCRUBBED_FILES * self.file_bytes();
+    ) -> Option<SnapshotError> {
+        let files = if self.is_held(group) { 0 } else { SCRUBBED_FILES };
+        self.scrub(group, start, files * self.file_bytes()).1
+    }
+
+    /// Reads the next files in turn, of at least this size; also those that are gone or have
+    /// changed their length, and those with a suspect blob, whose neighbours may be damaged too.
+    /// Returns the size of the first kind, and the first failure. All bad blobs are suspect then.
+    pub(super) fn scrub(
+        &self,
+        group: GroupId,
+        start: u64,
+        bytes: u64,
+    ) -> (u64, Option<SnapshotError>) {
         let (mut chosen, files) =
             self.with(group, |stock| (stock.next_to_scrub(bytes, start), stock.files.clone()));
+        let bytes = chosen.iter().map(|file| files[file]).sum();
         let length = |file| self.open(group, file).ok()?.bytes().ok();
         chosen.extend(files.into_iter().filter(|it| length(it.0) != Some(it.1)).map(|it| it.0));
         let blobs = self.with(group, |stock| {
-            chosen.extend(stock.places.values().filter(|it| it.is_suspect).map(|it| it.file));
+            if stock.failures > 0 {
+                chosen.extend(stock.places.values().filter(|it| it.is_suspect).map(|it| it.file));
+            }
             let chosen = BTreeSet::from_iter(chosen);
+            if chosen.is_empty() {
+                return Vec::new();
+            }
             stock.in_files(|file| chosen.contains(&file))
         });
-        self.read_back(group, &blobs, drop)
+        (bytes, self.read_back(group, &blobs, drop).err())
     }
 
     /// Reads blobs that are sorted by place, and the tables of their files, without which the next
@@ -112,7 +126,10 @@ impl Blobs {
             for (_, id) in of_file {
                 buffer.clear();
                 let read = reader.read(self, *id, &mut buffer);
-                result = result.and(read);
+                // A sweep may have found the blob to be garbage since it was chosen.
+                if read.is_err() && self.with(group, |stock| stock.places.contains_key(id)) {
+                    result = result.and(read);
+                }
                 progress(id.size());
             }
             // The reader has a file open unless a sweep has moved the blobs or none could be read.
@@ -120,7 +137,9 @@ impl Blobs {
             if let Err(error) = read_table(file.as_ref(), &self.path(group, *number)) {
                 let suspects = self.with(group, |stock| {
                     let own = stock.places.values_mut().filter(|place| place.file == *number);
-                    own.map(|place| place.is_suspect = true).count()
+                    let were: Vec<_> = own.map(|it| replace(&mut it.is_suspect, true)).collect();
+                    stock.failures += u64::from(were.contains(&false));
+                    were.len()
                 });
                 // Without suspects, a sweep has emptied the file and is freeing it.
                 result = result.and(if suspects > 0 { Err(error) } else { Ok(()) });
@@ -167,7 +186,9 @@ impl BlobReader {
             // A sweep may have moved the blob and removed its file during the read.
             let stayed = blobs.with(group, |stock| {
                 let same = stock.places.get_mut(&id).filter(|now| now.file == place.file);
-                same.map(|it| std::mem::replace(&mut it.is_suspect, true))
+                let was_suspect = same.map(|it| replace(&mut it.is_suspect, true));
+                stock.failures += u64::from(was_suspect == Some(false));
+                was_suspect
             });
             if let Some(was_suspect) = stayed {
                 // The caller counts damage that is proven. This may be a bad sector.
@@ -200,7 +221,9 @@ fn read_at(
     bytes: &mut [u8],
 ) -> Result<(), SnapshotError> {
     let offset = place.offset;
-    read_exact(file, bytes, offset.into()).map_err(|error| failed("read", &path(), &error))?;
+    read_exact(file, bytes, offset.into()).map_err(|error| {
+        SnapshotError::Io(format!("cannot read {} at {offset}: {error}", path().display()))
+    })?;
     if checksum(bytes).get() != place.checksum {
         let text =
             format!("{} at {offset}: the checksum of a blob does not match", path().display());

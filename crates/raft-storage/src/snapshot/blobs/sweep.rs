@@ -1,4 +1,5 @@
-//! Frees the space of garbage: the blobs that no snapshot, reader or latest fetch lists.
+//! Frees the space of garbage: the blobs that no snapshot, reader or latest fetch lists, and that
+//! no state machine holds.
 //!
 //! A sweep removes the files that have only garbage. While the others take too much space, it
 //! copies the blobs of the emptiest into a new file, and removes them once that is durable. It must
@@ -25,6 +26,13 @@ pub(super) enum LastFetch {
     Listed {
         _pin: Arc<BlobList>,
     },
+}
+
+/// A purge lasts until no list from before this entry is left, and no hold from before this one.
+#[derive(Clone, Copy)]
+pub(super) struct Purge {
+    index: Index,
+    hold: u32,
 }
 
 /// How far a sweep goes.
@@ -71,23 +79,24 @@ fn to_copy(mut files: Vec<Usage>, full_bytes: u64, is_purging: bool) -> Vec<Usag
 }
 
 impl Stock {
-    /// Forgets the garbage. Returns the use of each file without a suspect blob: the others cannot
-    /// be copied.
-    fn drop_garbage(&mut self) -> Vec<Usage> {
+    /// The lists that keep their blobs, each with its last entry.
+    fn lists(&mut self) -> Vec<(Index, Arc<BlobList>)> {
         self.pins.retain(|(_, list)| list.strong_count() > 0);
-        for list in self.pins.iter().filter_map(|(_, list)| list.upgrade()) {
-            for id in list.ids() {
-                self.places.entry(id).and_modify(|place| place.is_listed = true);
-            }
-        }
+        self.pins.iter().filter_map(|(index, list)| Some((*index, list.upgrade()?))).collect()
+    }
+
+    /// Forgets the blobs that are neither listed nor under this hold or a later one. Returns the
+    /// use of each file without a suspect blob: the others cannot be copied.
+    fn drop_garbage(&mut self, oldest_hold: u32) -> Vec<Usage> {
         let mut live: BTreeMap<u64, (u64, bool)> = BTreeMap::new();
         self.places.retain(|id, place| {
-            if place.is_listed {
+            let is_live = std::mem::take(&mut place.is_listed) || place.hold >= oldest_hold;
+            if is_live {
                 let (bytes, is_suspect) = live.entry(place.file).or_default();
                 *bytes += (id.size() + ROW_BYTES) as u64;
                 *is_suspect |= place.is_suspect;
             }
-            std::mem::take(&mut place.is_listed)
+            is_live
         });
         let usage = |(file, bytes): (&u64, &u64)| match live.get(file) {
             None => Some(Usage { file: *file, bytes: *bytes, live: 0 }),
@@ -121,7 +130,10 @@ impl Blobs {
     /// Makes sweeps leave no garbage, until one finds no list from before this entry. No sweep may
     /// run meanwhile.
     pub(in crate::snapshot) fn purge(&self, group: GroupId, before: Index) {
-        self.with(group, |stock| (stock.last_fetch, stock.purge) = (LastFetch::None, Some(before)));
+        self.with(group, |stock| {
+            let purge = Purge { index: before, hold: stock.holds.newest };
+            (stock.last_fetch, stock.purge) = (LastFetch::None, Some(purge));
+        });
     }
 
     pub(in crate::snapshot) fn is_purging(&self, group: GroupId) -> bool {
@@ -162,11 +174,25 @@ impl Blobs {
         let known =
             groups.get_mut(&group).filter(|it| !matches!(it.last_fetch, LastFetch::Unknown));
         let Some(stock) = known else { return Ok(false) };
-        let (purge, usage) = (stock.purge, stock.drop_garbage());
-        let ends_purge = sweep == Sweep::EndsPurge
-            && purge.is_some_and(|before| stock.pins.iter().all(|(index, _)| *index >= before));
-        let has_suspects = usage.len() < stock.files.len();
+        let (purge, lists) = (stock.purge, stock.lists());
         drop(groups);
+        let mut is_any_missing = false;
+        for (_, list) in &lists {
+            self.in_steps(group, &list.blobs, |stock, it| {
+                let place = stock.places.get_mut(&it.id);
+                is_any_missing |= place.map(|place| place.is_listed = true).is_none();
+            });
+        }
+        let (usage, oldest_hold, has_suspects) = self.with(group, |stock| {
+            let oldest_hold = stock.holds.oldest();
+            let mut usage = stock.drop_garbage(oldest_hold);
+            usage.retain(|it| !is_any_missing || !stock.unloaded.contains(&it.file));
+            let has_suspects = usage.len() < stock.files.len();
+            (usage, oldest_hold, has_suspects)
+        });
+        let is_outlived =
+            |it: Purge| oldest_hold >= it.hold && lists.iter().all(|(index, _)| *index >= it.index);
+        let ends_purge = sweep == Sweep::EndsPurge && purge.is_some_and(is_outlived);
         let (dead, alive): (Vec<_>, Vec<_>) = usage.into_iter().partition(|usage| usage.live == 0);
         dead.iter().try_for_each(|usage| self.remove_file(group, usage))?;
         if sweep == Sweep::Removes {

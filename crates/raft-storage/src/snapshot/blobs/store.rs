@@ -1,0 +1,141 @@
+//! Lets a state machine keep its blobs in these files instead of in memory.
+//!
+//! Snapshots do not name what was written after them, nor what a reader of an earlier state still
+//! needs. So states have *holds*, which are numbered. Each blob remembers the newest hold when a
+//! state machine last wrote or kept it, and stays while that hold or an older one exists.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use raft_core::{BlobId, BlobStore, GroupId, SnapshotError};
+
+use super::{BlobReader, BlobWriter, Blobs, Stock};
+use crate::snapshot::SnapshotManager;
+
+/// Linux reads at most about this much ahead for one announcement.
+const ANNOUNCED_BYTES_MAX: u64 = 128 << 10;
+
+#[derive(Default)]
+pub(super) struct Holds {
+    /// The number of the last hold that was made; the first has 1.
+    pub(super) newest: u32,
+    all: Vec<(u32, Weak<()>)>,
+}
+
+impl Holds {
+    /// The number of the oldest hold that exists, or one that no blob has.
+    pub(super) fn oldest(&mut self) -> u32 {
+        self.all.retain(|(_, hold)| hold.strong_count() > 0);
+        self.all.first().map_or(u32::MAX, |(number, _)| *number)
+    }
+}
+
+impl Stock {
+    /// Puts a blob under all holds. Returns whether it counts as intact.
+    fn keep(&mut self, id: BlobId) -> bool {
+        self.places.get_mut(&id).is_some_and(|place| {
+            place.hold = self.holds.newest;
+            !place.is_suspect
+        })
+    }
+}
+
+impl Blobs {
+    /// Whether a state machine keeps its blobs here.
+    pub(in crate::snapshot) fn is_held(&self, group: GroupId) -> bool {
+        self.groups().get(&group).is_some_and(|stock| stock.holds.newest > 0)
+    }
+}
+
+impl SnapshotManager {
+    /// The blobs of a group, for its state machine. A scrub begins at a file that `start` chooses.
+    #[doc(hidden)]
+    pub fn blob_store(&self, group: GroupId, start: u64) -> Box<dyn BlobStore> {
+        Box::new(Store { blobs: Arc::clone(&self.blobs), group, start })
+    }
+}
+
+struct Store {
+    blobs: Arc<Blobs>,
+    group: GroupId,
+    start: u64,
+}
+
+impl BlobStore for Store {
+    fn read(&self, id: BlobId) -> Result<Bytes, SnapshotError> {
+        let mut bytes = Vec::with_capacity(id.size());
+        BlobReader::new(self.group).read(&self.blobs, id, &mut bytes)?;
+        Ok(bytes.into())
+    }
+
+    fn read_soon(&self, ids: &[BlobId]) {
+        let mut parts = Vec::with_capacity(ids.len());
+        self.blobs.in_steps(self.group, ids, |stock, id| {
+            let place = stock.places.get(id);
+            parts.extend(place.map(|it| (it.file, u64::from(it.offset), id.size() as u64)));
+        });
+        parts.sort_unstable();
+        parts.dedup_by(|next, (file, offset, len)| {
+            let follows = (next.0, next.1) == (*file, *offset + *len);
+            *len += if follows { next.2 } else { 0 };
+            follows
+        });
+        for of_file in parts.chunk_by(|one, next| one.0 == next.0) {
+            // The read will report what is wrong with the file.
+            let Ok(file) = self.blobs.open(self.group, of_file[0].0) else { continue };
+            for &(_, mut offset, len) in of_file {
+                let end = offset + len;
+                while offset < end {
+                    file.read_soon(offset, ANNOUNCED_BYTES_MAX.min(end - offset));
+                    offset += ANNOUNCED_BYTES_MAX;
+                }
+            }
+        }
+    }
+
+    fn write(&self, blobs: &[(BlobId, Bytes)]) -> Result<(), SnapshotError> {
+        let mut writer = BlobWriter::new(&self.blobs, self.group);
+        writer.is_held = true;
+        let (mut reader, mut found) = (BlobReader::new(self.group), Vec::new());
+        for (id, bytes) in blobs {
+            found.clear();
+            // The caller is about to drop its bytes, so a copy counts only if it can be read.
+            let is_here = self.blobs.with(self.group, |stock| stock.keep(*id))
+                && reader.read(&self.blobs, *id, &mut found).is_ok();
+            if !is_here {
+                writer.push(*id, bytes)?;
+            }
+            if writer.is_full() {
+                writer.close()?;
+            }
+        }
+        writer.close()
+    }
+
+    fn hold(&self) -> Box<dyn Send + Sync> {
+        let hold = Arc::new(());
+        self.blobs.with(self.group, |Stock { holds, .. }| {
+            holds.oldest();
+            holds.newest += 1;
+            holds.all.push((holds.newest, Arc::downgrade(&hold)));
+        });
+        Box::new(hold)
+    }
+
+    fn keep(&self, ids: &[BlobId]) -> Vec<usize> {
+        let (mut position, mut lacking) = (0, Vec::new());
+        self.blobs.in_steps(self.group, ids, |stock, id| {
+            lacking.extend((!stock.keep(*id)).then_some(position));
+            position += 1;
+        });
+        lacking
+    }
+
+    fn scrub(&self) -> (u64, Option<SnapshotError>) {
+        self.blobs.scrub(self.group, self.start, self.blobs.file_bytes() / 2)
+    }
+
+    fn failures(&self) -> u64 {
+        self.blobs.with(self.group, |stock| stock.failures)
+    }
+}
