@@ -28,9 +28,9 @@ pub struct SnapshotPolicy {
     /// applied since.
     pub entries: u64,
     /// A snapshot is taken when this many bytes of entries have been applied since the last one, or
-    /// as many as its size if that is larger, at most the log's limit below. Default 256 MiB; 0
-    /// disables it. A node with one group also takes one when its log has grown on the disk by one
-    /// and a half times these bytes, or that size.
+    /// as many as its size if that is larger, at most the log's limit below. Its blobs count for up
+    /// to three times the rest. Default 256 MiB; 0 disables it. A node with one group also takes
+    /// one when its log has grown on the disk by one and a half times these bytes, or that size.
     pub bytes: u64,
     /// Entries kept behind the snapshot. Default 5,000.
     pub keep_entries: u64,
@@ -51,6 +51,13 @@ pub struct SnapshotPolicy {
 const PINNED_STATES: u64 = 3;
 
 impl SnapshotPolicy {
+    /// The entries that may follow a snapshot of this size. One that only names its blobs frees no
+    /// more than the log, so it waits for a multiple of itself, up to the size of the state.
+    #[doc(hidden)]
+    pub fn bytes_after(snapshot_bytes: u64, state_bytes: u64) -> u64 {
+        state_bytes.clamp(snapshot_bytes, GROWTH.saturating_mul(snapshot_bytes))
+    }
+
     /// `pinned_bytes_max` for a state of this size, on a disk with this much free space.
     #[doc(hidden)]
     pub fn log_bytes_max(&self, state_bytes: u64, free_bytes: u64) -> u64 {
@@ -155,7 +162,8 @@ impl Compaction {
         let needed = if size > SMALL_BYTES { GROWTH.saturating_mul(size) } else { 0 };
         let is_outgrown = self.multiple_bytes >= self.captured_bytes.saturating_add(needed);
         let bytes = self.handed_bytes - self.captured_bytes;
-        let bytes_max = policy.bytes.max(size.min(policy.log_bytes_max(size, self.free_bytes)));
+        let grown = SnapshotPolicy::bytes_after(size, self.state_bytes);
+        let bytes_max = policy.bytes.max(grown.min(policy.log_bytes_max(size, self.free_bytes)));
         let crossed = |every: u64| every > 0 && handed.get() / every > covered.get() / every;
         self.is_wanted
             || is_outgrown && crossed(policy.entries)
@@ -279,6 +287,19 @@ mod tests {
         let policy = SnapshotPolicy { entries: 10_000, ..SnapshotPolicy::default() };
         assert_eq!(taken(1 << 20, &policy).len(), 10);
         assert_eq!(taken(5 << 20, &policy), [10_000, 40_000, 70_000, 100_000]);
+    }
+
+    #[test]
+    fn a_snapshot_with_blobs_waits_for_four_times_its_size_or_for_that_of_the_state() {
+        let policy = SnapshotPolicy { entries: 0, bytes: 1, ..SnapshotPolicy::default() };
+        for (state_bytes, due_at) in [(0, 100), (250, 250), (9000, 400)] {
+            let mut compaction = Compaction { state_bytes, ..Compaction::default() };
+            let is_due = |_: &u64| {
+                compaction.handed(Index::new(2), 1, &policy);
+                compaction.is_due(Time::ZERO, Some(&snapshot(1, 100)), Index::new(2), &policy)
+            };
+            assert_eq!((1..999).find(is_due), Some(due_at));
+        }
     }
 
     /// A snapshot that could not be written is due again as soon as it may be tried, and not when

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use raft_core::{Index, SnapshotMeta, Time};
+use raft_core::{Index, SnapshotMeta, SnapshotPolicy, Time};
 
 use super::GroupLoop;
 
@@ -30,6 +30,8 @@ struct LogExtent<'a> {
     /// Its size on the disk.
     bytes: u64,
     snapshot: Option<&'a SnapshotMeta>,
+    /// The size of the state with its blobs.
+    state_bytes: u64,
     applied: Index,
     last: Index,
 }
@@ -47,6 +49,7 @@ impl GroupLoop {
         let log = LogExtent {
             bytes: self.disk.state().stats.lock().closed_segments_bytes,
             snapshot: state.log().snapshot(),
+            state_bytes,
             applied: state.last_applied(),
             last: state.log().last().index,
         };
@@ -76,7 +79,8 @@ impl LogGrowth {
         if is_new || log.bytes < self.least_bytes {
             (self.least_bytes, self.passed_at) = (log.bytes, None);
         }
-        let bytes = self.policy_bytes.max(log.snapshot.map_or(0, |newest| newest.data_bytes));
+        let size = log.snapshot.map_or(0, |newest| newest.data_bytes);
+        let bytes = self.policy_bytes.max(SnapshotPolicy::bytes_after(size, log.state_bytes));
         log.bytes - self.least_bytes > bytes.saturating_add(bytes / 2)
             && log.applied >= *self.passed_at.get_or_insert(log.last)
     }
@@ -101,7 +105,7 @@ mod tests {
     /// A log whose entries are all applied.
     fn log(bytes: u64, snapshot: &SnapshotMeta) -> LogExtent<'_> {
         let last = Index::new(50);
-        LogExtent { bytes, snapshot: Some(snapshot), applied: last, last }
+        LogExtent { bytes, snapshot: Some(snapshot), state_bytes: 0, applied: last, last }
     }
 
     #[test]
