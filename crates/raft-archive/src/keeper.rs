@@ -147,6 +147,12 @@ impl Keeper {
         }
     }
 
+    /// Changes the time between two full backups.
+    #[doc(hidden)]
+    pub const fn set_interval(&mut self, interval: std::time::Duration) {
+        self.schedule.interval = interval;
+    }
+
     /// The next job, if one is due.
     pub fn next_job(&mut self, facts: &Facts) -> Option<Job> {
         self.observe(facts);

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::auth::AuthStore;
 use crate::mvcc::{Mvcc, Revision, Version};
 use crate::store::Event;
+use crate::values::{Pass, ValueError};
 
 /// A frozen store, to be read in the order of its revisions.
 #[derive(Clone, Debug)]
@@ -52,11 +53,38 @@ impl Export {
         &self,
         mut visit: impl FnMut(i64, Event) -> Result<(), E>,
     ) -> Result<(), E> {
+        self.each_version(|sub, version| visit(sub, Event::from_version(version, &self.mvcc)))
+    }
+
+    /// As [`each_change`](Self::each_change), with the bytes of each value, also of a stored one.
+    #[doc(hidden)]
+    pub fn read_each_change<E>(
+        &self,
+        mut visit: impl FnMut(i64, Event, Result<&[u8], ValueError>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut pass = self.mvcc.held.as_ref().map(|held| {
+            let mut stored: Vec<_> = self.mvcc.versions().filter(|it| it.is_stored()).collect();
+            stored.sort_by_key(|version| version.modified());
+            Pass::new(held, stored.into_iter())
+        });
+        self.each_version(|sub, version| {
+            let event = Event::from_version(version, &self.mvcc);
+            match pass.as_mut().filter(|_| version.is_stored()).map(|pass| pass.read(version)) {
+                Some(read) => visit(sub, event, read.as_deref().map_err(Clone::clone)),
+                None => visit(sub, event, Ok(&version.shared_value(None))),
+            }
+        })
+    }
+
+    fn each_version<E>(
+        &self,
+        mut visit: impl FnMut(i64, &Version) -> Result<(), E>,
+    ) -> Result<(), E> {
         let mut last = (Revision::NEVER, 0);
         let mut visit = |version: &Version| {
             let sub = if last.0 == version.modified() { last.1 + 1 } else { 0 };
             last = (version.modified(), sub);
-            visit(sub, Event::from_version(version))
+            visit(sub, version)
         };
         let mut after = None;
         loop {

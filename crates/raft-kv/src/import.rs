@@ -4,11 +4,13 @@
 //! not continue the one before. Such a revision counts as compacted, so that no read of the history
 //! depends on what is missing. Whether the present keys are complete is for the caller to check.
 
+use std::sync::Arc;
+
 use crate::auth::AuthStore;
 use crate::lease::Leases;
-use crate::mvcc::{Mvcc, Revision, Version, Written};
+use crate::mvcc::{Mvcc, Revision, Value, Version, Written};
 use crate::store::KvStore;
-use crate::{KeyValue, LEASE_TTL_MAX};
+use crate::{KeyValue, LEASE_TTL_MAX, Values};
 
 /// Makes a store from the changes of another one.
 ///
@@ -80,7 +82,7 @@ impl Import {
     pub fn new() -> Self {
         // The last revision is not known yet, so the map accepts changes at any revision.
         let latest = Revision::new(Revision::NEWEST.get() - 1);
-        let mvcc = Mvcc::new(latest, Revision::NEVER);
+        let mvcc = Mvcc::default().beginning_at(latest, Revision::NEVER);
         Self {
             mvcc,
             leases: Leases::default(),
@@ -88,6 +90,12 @@ impl Import {
             torn: Revision::NEVER,
             has_leased_keys: false,
         }
+    }
+
+    /// Puts the large values there. The caller has to [make room](Values::make_room) for them.
+    #[doc(hidden)]
+    pub fn keep_values_in(&mut self, values: &Arc<Values>) {
+        self.mvcc.keep_values_in(values);
     }
 
     /// Adds a lease with its time to live and what is left of it, both in seconds; a `left` of 0
@@ -146,7 +154,7 @@ impl Import {
                 }
                 let created = Revision::new(create_revision);
                 let expected = before.map_or((0, revision), |it| (it.puts, it.created.get()));
-                let written = Written { value, lease, created, puts: version };
+                let written = Written { value: Value::Bytes(value), lease, created, puts: version };
                 (written, expected == (version - 1, create_revision))
             }
         };

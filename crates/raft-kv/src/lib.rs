@@ -53,11 +53,12 @@
 //! | `validate.rs` | what is refused before the log |
 //! | `store.rs`, `shared.rs` | [`KvStore`], the state machine; [`SharedStore`], read by a server |
 //! | `shared/serving.rs` | what `raftd` needs to bound the cost of requests |
+//! | `values.rs`, `shared/files.rs` | how `raftd` keeps large values in files |
 //! | `store/copy.rs` | revisions and leases of another store, taken as they are |
 //! | `mvcc.rs`, `mvcc/*` | the multi-version map: index, history, reads, writes, compaction |
 //! | `auth.rs`, `auth/*` | users, roles and permissions |
 //! | `lease.rs` | keys that are deleted unless a client renews their lease |
-//! | `snapshot.rs`, `digest.rs` | the state as a stream and as a number |
+//! | `snapshot.rs`, `snapshot/*`, `digest.rs` | the state as a stream and as a number |
 //! | `import.rs`, `export.rs` | the state in the order of revisions, for files of other systems |
 //!
 //! # The main decision
@@ -88,6 +89,7 @@ mod shared_bytes;
 mod snapshot;
 mod store;
 mod validate;
+mod values;
 
 pub use self::auth::{
     Access, Action, AuthChange, AuthStore, Caller, PasswordHash, Permission, Proposal, ROOT, forget,
@@ -113,8 +115,10 @@ pub use self::validate::Limits;
 #[doc(hidden)]
 pub use self::{
     auth::overlapping,
-    mvcc::{AnswerReader, Changes, Cost, Unread, View},
+    mvcc::{AnswerReader, Changes, Cost, Stored, Unanswered, Unread, View},
     shared::{Executed, Mark, News},
+    snapshot::Large,
+    values::{Peers, Purpose, StoredBlob, ValueError, ValueStats, Values},
 };
 
 /// The example of the README is tested.

@@ -15,6 +15,7 @@
 mod answer;
 mod changes;
 mod compact;
+mod compare;
 mod cost;
 mod history;
 mod index;
@@ -29,10 +30,15 @@ mod usage;
 mod version;
 
 use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_core::{Blob, BlobId};
 
 pub(crate) use self::answer::Detail;
-pub use self::answer::{AnswerReader, Unread};
+pub use self::answer::{AnswerReader, Unanswered, Unread};
 pub use self::changes::{Changes, View};
+pub(crate) use self::compare::{Path, orders_values};
 pub use self::cost::Cost;
 pub(crate) use self::history::Change;
 use self::history::History;
@@ -43,8 +49,11 @@ pub use self::reader::RangeReader;
 pub(crate) use self::revision::{ChangeNumber, Revision};
 pub use self::usage::KeyUsage;
 use self::version::Links;
-pub(crate) use self::version::{SMALL_VALUE_BYTES_MAX, Version, Written, blob_ids_of};
-use crate::{Event, SharedBytes};
+pub(crate) use self::version::{
+    SMALL_VALUE_BYTES_MAX, Value, Version, Written, blob_id, blob_ids_of, decode_ids,
+};
+use crate::values::{Held, Values};
+use crate::{Event, KeyValue, SharedBytes};
 
 /// The multi-version map.
 #[derive(Clone, Debug)]
@@ -67,6 +76,32 @@ pub(crate) struct Mvcc {
     written: u64,
     /// Whether new versions get the ids of their blobs, so that snapshots need not hash them.
     pub(crate) keeps_blob_ids: bool,
+    /// Set if large values are not in their versions.
+    pub(crate) held: Option<Arc<Held>>,
+    pub(crate) stored: Stored,
+}
+
+/// The part of a store that is in files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// The bytes of the values.
+    pub bytes: u64,
+    /// The number of their blobs.
+    pub blobs: u64,
+}
+
+impl Stored {
+    fn add(&mut self, version: &Version) {
+        for id in version.stored_ids() {
+            *self = Self { bytes: self.bytes + as_u64(id.size()), blobs: self.blobs + 1 };
+        }
+    }
+
+    fn remove(&mut self, version: &Version) {
+        for id in version.stored_ids() {
+            *self = Self { bytes: self.bytes - as_u64(id.size()), blobs: self.blobs - 1 };
+        }
+    }
 }
 
 impl Default for Mvcc {
@@ -82,14 +117,47 @@ impl Default for Mvcc {
             released_bytes: 0,
             written: 0,
             keeps_blob_ids: false,
+            held: None,
+            stored: Stored::default(),
         }
     }
 }
 
 impl Mvcc {
-    /// An empty map in which nothing has happened, or a restored one before its first key.
-    pub(crate) fn new(revision: Revision, compacted: Revision) -> Self {
-        Self { revision, compacted, ..Self::default() }
+    /// Prepares an empty map for the keys of a snapshot or an import.
+    pub(crate) fn beginning_at(self, revision: Revision, compacted: Revision) -> Self {
+        Self { revision, compacted, ..self }
+    }
+
+    /// An empty map that keeps its values as this one does.
+    pub(crate) fn emptied(&self) -> Self {
+        Self { keeps_blob_ids: self.keeps_blob_ids, held: self.held.clone(), ..Self::default() }
+    }
+
+    /// Puts all stored values that can be read under the present holds. Calls `lacks` for each blob
+    /// of which the files have no intact copy.
+    pub(crate) fn keep_blobs(&self, values: &Values, mut lacks: impl FnMut(&Version, BlobId)) {
+        let mut blobs = self.versions().flat_map(|it| it.stored_ids().map(move |id| (it, id)));
+        loop {
+            let (versions, ids): (Vec<_>, Vec<_>) = blobs.by_ref().take(KEPT_AT_ONCE).unzip();
+            if ids.is_empty() {
+                return;
+            }
+            values.files().keep(&ids).into_iter().for_each(|at| lacks(versions[at], ids[at]));
+        }
+    }
+
+    /// Puts the large values of all later changes there.
+    pub(crate) fn keep_values_in(&mut self, values: &Arc<Values>) {
+        (self.keeps_blob_ids, self.held) = (true, Some(values.hold()));
+    }
+
+    pub(crate) fn values(&self) -> Option<&Arc<Values>> {
+        self.held.as_ref().map(|held| held.values())
+    }
+
+    pub(crate) fn key_value(&self, version: &Version) -> KeyValue {
+        version.key_value(self.held.as_ref())
     }
 
     pub(crate) fn revision(&self) -> Revision {
@@ -171,8 +239,19 @@ impl Mvcc {
 
     /// A change as watchers see it.
     pub(crate) fn event(&self, change: &Change) -> Event {
-        let prev_kv = self.before(change).map(Version::key_value);
-        Event { prev_kv, ..Event::from_version(&change.version) }
+        let prev_kv = self.before(change).map(|before| self.key_value(before));
+        Event { prev_kv, ..Event::from_version(&change.version, self) }
+    }
+
+    /// All versions that can be read, in the order of a snapshot.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = &Version> {
+        let changes = self.changes_from(self.compacted);
+        self.base_versions(None).chain(changes.map(|change| &change.version))
+    }
+
+    /// The version that a key had at a revision, or at the oldest one that can be read.
+    pub(crate) fn version_at(&self, key: &[u8], revision: Revision) -> Option<&Version> {
+        self.history.version_at(self.newest_version(key).1?, revision.max(self.compacted))
     }
 
     /// The *base versions*, in key order from behind `after`: the version of each key at the
@@ -221,22 +300,38 @@ impl Mvcc {
         assert!(revision <= self.revision.next(), "revisions have no gaps");
         self.revision = self.revision.max(revision);
         let links = self.history.next_links(self.index.at(place));
-        let version = Version::with_blob_ids(
-            key,
-            revision,
-            written,
-            links,
-            &self.blob_ids(written, blob_ids),
-        );
+        let version = self.new_version(key, revision, written, links, blob_ids);
         let replaced = self.index.write(place, &version);
         let slot_bytes = if replaced.is_none() { SLOT_BYTES } else { 0 };
         self.grow(CHANGE_BYTES + version_bytes(&version) + slot_bytes);
         self.history.push(version, replaced);
     }
 
-    fn blob_ids<'a>(&self, written: Written<'_>, known: &'a [u8]) -> Cow<'a, [u8]> {
-        let is_missing = known.is_empty() && self.keeps_blob_ids;
-        if is_missing { blob_ids_of(written.value).into() } else { known.into() }
+    /// Makes a version. If the map has files, a large value goes there.
+    fn new_version(
+        &mut self,
+        key: &[u8],
+        modified: Revision,
+        written: Written<'_>,
+        links: Links,
+        known_ids: &[u8],
+    ) -> Version {
+        let (mut value, mut ids) = (written.value, Cow::Borrowed(known_ids));
+        if let Value::Bytes(bytes) = value {
+            if ids.is_empty() && self.keeps_blob_ids {
+                ids = blob_ids_of(bytes).into();
+            }
+            if let Some(values) = self.values().filter(|_| !ids.is_empty()) {
+                for (id, blob) in decode_ids(&ids).zip(bytes.chunks(Blob::BYTES_MAX)) {
+                    values.add(id, || Bytes::copy_from_slice(blob));
+                }
+                value = Value::Stored(&ids);
+            }
+        }
+        let written = Written { value, ..written };
+        let version = Version::with_blob_ids(key, modified, written, links, &ids);
+        self.stored.add(&version);
+        version
     }
 
     fn grow(&mut self, bytes: u64) {
@@ -252,8 +347,7 @@ impl Mvcc {
         modified: Revision,
         blob_ids: &[u8],
     ) {
-        let blob_ids = self.blob_ids(written, blob_ids);
-        let version = Version::with_blob_ids(key, modified, written, Links::FORGOTTEN, &blob_ids);
+        let version = self.new_version(key, modified, written, Links::FORGOTTEN, blob_ids);
         self.grow(SLOT_BYTES + version_bytes(&version));
         self.index.write(self.index.locate(key), &version);
     }
@@ -273,6 +367,8 @@ fn version_bytes(version: &Version) -> u64 {
 pub(crate) fn as_u64(len: usize) -> u64 {
     u64::try_from(len).expect("a length fits in 64 bits")
 }
+
+const KEPT_AT_ONCE: usize = 4096;
 
 /// The bytes of a version besides key and value: its numbers, its counters, and the overhead of the
 /// allocator. The value is fixed, so that members agree on it.

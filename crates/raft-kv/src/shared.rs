@@ -9,21 +9,25 @@
 //!   for longer.
 //! * The lock is not fair in theory; the one of `std` lets a waiting writer go first.
 
+mod files;
 mod serving;
 
 use core::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use raft_core::{Awaited, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
 
 pub use self::serving::{Executed, Mark, News};
 use crate::auth::{Action, AuthStore, Caller, Proposal, is_compaction_or_signed, overlap_of};
-use crate::mvcc::{Cost, Detail, KeyRange, KeyUsage, RangeReader, Revision, Unread};
+use crate::mvcc::{
+    Cost, Detail, KeyRange, KeyUsage, RangeReader, Unanswered, Unread, orders_values,
+};
 use crate::response::{Answer, RangeResponse, Response, TxnResponse, encode_answer};
-use crate::snapshot;
-use crate::store::{Event, KvStore, Stats, decode_proposal};
+use crate::snapshot::Large;
+use crate::store::{Event, KvStore, Stats, decode_proposal, in_memory};
+use crate::values::Values;
 use crate::{
     Command, Export, LeaseStatus, Query, RangeRequest, RequestError, RequestOp, SharedBytes,
     TxnRequest,
@@ -82,9 +86,12 @@ const PAGE_KEYS: usize = 1000;
 #[derive(Debug, Default)]
 struct Shared {
     store: RwLock<KvStore>,
+    /// Set if large values are in files.
+    values: OnceLock<Arc<Values>>,
     /// Copies of frequently read values, which are read without the lock.
     is_auth_enabled: AtomicBool,
     bytes: AtomicU64,
+    stored: [AtomicU64; 2],
     /// The bytes that the store has ever allocated, with those of the stores that it replaced.
     allocated: AtomicU64,
     allocated_before: AtomicU64,
@@ -155,7 +162,7 @@ impl SharedStore {
         caller: Option<Caller<'_>>,
         request: &RangeRequest<'_>,
     ) -> Result<RangeReader, RequestError> {
-        self.range_reader(caller, request, &AtomicBool::new(false))
+        self.range_reader(caller, request, &AtomicBool::new(false)).map_err(Unanswered::in_memory)
     }
 
     /// Whether reading a range takes only microseconds. Run other ranges where they cannot delay
@@ -336,11 +343,7 @@ impl SharedStore {
 
     /// Hashes a frozen store, as [`KvStore::digest`]; commands do not wait for it.
     pub fn digest(&self) -> u64 {
-        let store = self.read();
-        let (frozen, auth) = (store.mvcc().clone(), Arc::clone(store.auth()));
-        let leases = store.lease_bytes();
-        drop(store);
-        snapshot::digest(&frozen, &auth, &leases)
+        in_memory(self.read_digest())
     }
 
     /// A hash of the keys and their history up to a revision; 0 is the newest one. Does not block
@@ -351,19 +354,7 @@ impl SharedStore {
     ///
     /// [`RequestError::Compacted`], [`RequestError::FutureRevision`].
     pub fn hash(&self, revision: i64) -> Result<KeysHash, RequestError> {
-        let frozen = self.read().mvcc().clone();
-        let (current, compacted) = (frozen.revision().get(), frozen.compacted().get());
-        let revision = if revision == 0 { current } else { revision };
-        if revision > current {
-            return Err(RequestError::FutureRevision { requested: revision, current });
-        }
-        if revision < compacted {
-            return Err(RequestError::Compacted { requested: revision, compacted });
-        }
-        let digest = snapshot::digest_keys(&frozen, Revision::new(revision));
-        // Either half of the hash can be used.
-        let hash = (digest >> 32) as u32;
-        Ok(KeysHash { hash, revision, compacted })
+        self.read_hash(revision, Large::Bytes, &|| false).map_err(Unanswered::in_memory)
     }
 
     /// The oldest revision whose compaction frees this many bytes, or else the newest one; and
@@ -458,9 +449,10 @@ impl SharedStore {
             Ok(proposal) => proposal,
             Err(refused) => return Ok(Executed { answer: Err(refused), unread: None }),
         };
+        let path = self.read_path(&proposal.action)?;
         let mut store = self.write();
         let first = store.mvcc().next_change();
-        let answer = store.execute(&proposal, overlap_of(command), &mut detail);
+        let answer = store.execute(&proposal, overlap_of(command), path, &mut detail);
         self.copy_bytes(&store);
         if let Action::Auth(_) = proposal.action {
             self.copy_auth_enabled(&store);
@@ -501,6 +493,9 @@ impl SharedStore {
 
     fn copy_bytes(&self, store: &KvStore) {
         self.0.bytes.store(store.bytes(), Ordering::Relaxed);
+        let stored = store.mvcc().stored;
+        self.0.stored[0].store(stored.bytes, Ordering::Relaxed);
+        self.0.stored[1].store(stored.blobs, Ordering::Relaxed);
         let before = self.0.allocated_before.load(Ordering::Relaxed);
         self.0.allocated.store(before + store.mvcc().allocated(), Ordering::Relaxed);
     }
@@ -533,6 +528,10 @@ impl StateMachine for SharedStore {
         else {
             return false;
         };
+        let reads_files = || matches!(&command, Command::Txn(txn) if orders_values(txn));
+        if self.values().is_some_and(|values| !values.has_room() || reads_files()) {
+            return false;
+        }
         match command {
             // A batch of small entries could copy gigabytes of kept values.
             Command::Put(put) => !put.ignore_value,
@@ -552,13 +551,15 @@ impl StateMachine for SharedStore {
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-        let is_incremental = self.read().mvcc().keeps_blob_ids;
-        self.replace(KvStore::restored(snapshot, is_incremental)?);
+        let mut empty = self.read().mvcc().emptied();
+        // A new hold lets go of the values of the state that is replaced.
+        self.values().inspect(|values| empty.keep_values_in(values));
+        self.replace(KvStore::restored(snapshot, empty)?);
         Ok(())
     }
 
     fn digest(&self) -> Option<u64> {
-        Some(Self::digest(self))
+        self.read_digest().ok()
     }
 }
 

@@ -5,6 +5,7 @@
 //! * A key and its value are parts of one allocation, which stays as long as one of them is held.
 //!   They are copied out of a command, so no buffer of the log or of the network stays in memory
 //!   because of a small key inside.
+//! * Only in `raftd`, a value may be *stored* (`values.rs`). It then has a length and no bytes yet.
 
 use core::cmp::Ordering;
 use core::fmt;
@@ -13,6 +14,8 @@ use core::ops::{Deref, Range};
 
 use bytes::Bytes;
 use triomphe::ThinArc;
+
+use crate::values::{Purpose, StoredBlob, StoredValue, ValueError};
 
 /// Reference-counted bytes. The pointer has half the size of `Arc<[u8]>`, which matters because
 /// index and history hold millions of them.
@@ -30,20 +33,76 @@ pub(crate) type Allocation = ThinArc<(), u8>;
 /// assert_eq!(bytes::Bytes::from(key), "a key");
 /// ```
 #[derive(Clone, Default)]
-pub struct SharedBytes {
-    /// `None` if there are no bytes, which needs no memory.
-    whole: Option<Allocation>,
-    range: Range<usize>,
+pub struct SharedBytes(Content);
+
+#[derive(Clone)]
+enum Content {
+    Part(Allocation, Range<usize>),
+    /// `None` if there are no bytes. A third variant would make each key a word longer.
+    Absent(Option<StoredValue>),
+}
+
+impl Default for Content {
+    fn default() -> Self {
+        Self::Absent(None)
+    }
 }
 
 impl SharedBytes {
     /// Returns the bytes.
+    #[expect(clippy::missing_panics_doc, reason = "only hidden methods make a stored value")]
     pub fn as_slice(&self) -> &[u8] {
-        self.whole.as_ref().map_or(&[], |whole| &whole.slice[self.range.clone()])
+        match &self.0 {
+            Content::Part(whole, range) => &whole.slice[range.clone()],
+            Content::Absent(stored) => {
+                assert!(stored.is_none(), "a stored value has to be read");
+                &[]
+            }
+        }
+    }
+
+    /// Returns their number.
+    pub fn len(&self) -> usize {
+        match &self.0 {
+            Content::Part(_, range) => range.len(),
+            Content::Absent(stored) => stored.as_ref().map_or(0, |it| it.version.value().len()),
+        }
+    }
+
+    /// Whether there are none.
+    pub const fn is_empty(&self) -> bool {
+        matches!(self.0, Content::Absent(None))
+    }
+
+    /// The blobs of a stored value; `None` if the bytes are here.
+    #[doc(hidden)]
+    pub fn blobs(&self) -> Option<impl Iterator<Item = StoredBlob>> {
+        self.as_stored().map(StoredValue::blobs)
+    }
+
+    /// The bytes of either kind, if they are in memory and in one piece.
+    #[doc(hidden)]
+    pub fn find(&self, purpose: Purpose) -> Option<Bytes> {
+        let Some(mut blobs) = self.blobs() else { return Some(self.clone().into()) };
+        blobs.next().filter(|_| blobs.next().is_none())?.find(purpose)
+    }
+
+    /// The bytes of either kind. This may wait for the disk and for peers.
+    #[doc(hidden)]
+    pub fn read(&self, purpose: Purpose) -> Result<Bytes, ValueError> {
+        self.as_stored().map_or_else(|| Ok(self.clone().into()), |stored| stored.read(purpose))
+    }
+
+    pub(crate) const fn as_stored(&self) -> Option<&StoredValue> {
+        if let Content::Absent(stored) = &self.0 { stored.as_ref() } else { None }
+    }
+
+    pub(crate) const fn stored(value: StoredValue) -> Self {
+        Self(Content::Absent(Some(value)))
     }
 
     pub(crate) fn part_of(whole: &Allocation, range: Range<usize>) -> Self {
-        Self { whole: (!range.is_empty()).then(|| whole.clone()), range }
+        if range.is_empty() { Self::default() } else { Self(Content::Part(whole.clone(), range)) }
     }
 }
 
@@ -89,8 +148,10 @@ impl AsRef<[u8]> for SharedBytes {
 
 impl From<&[u8]> for SharedBytes {
     fn from(bytes: &[u8]) -> Self {
-        let whole = (!bytes.is_empty()).then(|| Allocation::from_header_and_slice((), bytes));
-        Self { whole, range: 0..bytes.len() }
+        if bytes.is_empty() {
+            return Self::default();
+        }
+        Self(Content::Part(Allocation::from_header_and_slice((), bytes), 0..bytes.len()))
     }
 }
 
@@ -127,6 +188,11 @@ impl PartialEq<&str> for SharedBytes {
 
 impl fmt::Debug for SharedBytes {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "\"{}\"", self.as_slice().escape_ascii())
+        match self.blobs() {
+            Some(blobs) => formatter.debug_list().entries(blobs).finish(),
+            None => write!(formatter, "\"{}\"", self.as_slice().escape_ascii()),
+        }
     }
 }
+
+const _: () = assert!(size_of::<SharedBytes>() == 3 * size_of::<usize>());

@@ -27,21 +27,26 @@
 //!   a blob. The digest covers their ids instead, so such a snapshot does not read the values.
 //! * A rejected snapshot leaves the store unchanged.
 
+mod restore;
+
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes, BytesMut};
-use raft_core::{Blob, BlobId, SnapshotError, SnapshotPart, SnapshotSource};
+use bytes::{Bytes, BytesMut};
+use raft_core::{Blob, SnapshotError, SnapshotPart, SnapshotSource};
 
+pub(crate) use self::restore::restore;
 use crate::SharedBytes;
 use crate::auth::AuthStore;
-use crate::codec::{Encode as _, Sink, Varint, unfold};
+use crate::codec::{Encode as _, Sink};
 use crate::digest::Digest;
 use crate::lease::Leases;
 use crate::mvcc::{
-    Change, ChangeNumber, Mvcc, Revision, SMALL_VALUE_BYTES_MAX, Version, Written, blob_ids_of,
+    ChangeNumber, Mvcc, Revision, SMALL_VALUE_BYTES_MAX, Value, Version, Written, blob_ids_of,
+    decode_ids,
 };
+use crate::values::{Pass, Purpose, ValueError};
 
 /// Bytes of a chunk: large enough that a chunk costs more than its bookkeeping, small enough that a
 /// few of them in memory do not matter.
@@ -50,29 +55,72 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// A round of encoding ends with this many parts.
 const PARTS_MAX: usize = 4096;
 
+/// What stands for a large value in a snapshot or in a hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Large {
+    /// Its bytes.
+    Bytes,
+    /// The ids of its blobs, so that no file is read.
+    Ids,
+}
+
 /// Hashes the readable state, without changes that wait to be reclaimed. Takes time in proportion
 /// to its size.
 ///
 /// `leases` are those of [`lease_bytes`].
-pub(crate) fn digest(mvcc: &Mvcc, auth: &AuthStore, leases: &[u8]) -> u64 {
+pub(crate) fn digest(mvcc: &Mvcc, auth: &AuthStore, leases: &[u8]) -> Result<u64, ValueError> {
     let digest = begin_digest(mvcc.revision(), mvcc.compacted(), &auth_bytes(auth), leases);
-    digest_history(digest, mvcc, mvcc.revision())
+    digest_history(digest, mvcc, mvcc.revision(), Large::Bytes, &|| false)
 }
 
 /// Hashes the keys alone, as if nothing had happened after a revision, which is not compacted.
-pub(crate) fn digest_keys(mvcc: &Mvcc, until: Revision) -> u64 {
-    digest_history(begin_digest(until, mvcc.compacted(), &[], &[]), mvcc, until)
+/// Once it `stops`, the result is wrong.
+pub(crate) fn digest_keys(
+    mvcc: &Mvcc,
+    until: Revision,
+    large: Large,
+    stops: &dyn Fn() -> bool,
+) -> Result<u64, ValueError> {
+    digest_history(begin_digest(until, mvcc.compacted(), &[], &[]), mvcc, until, large, stops)
 }
 
-fn digest_history(mut digest: Digest, mvcc: &Mvcc, until: Revision) -> u64 {
-    for version in mvcc.base_versions(None) {
-        feed(&mut digest, TAG_BASE, version);
+fn digest_history(
+    mut digest: Digest,
+    mvcc: &Mvcc,
+    until: Revision,
+    large: Large,
+    stops: &dyn Fn() -> bool,
+) -> Result<u64, ValueError> {
+    let mut pass = None;
+    for version in mvcc.versions().take_while(|it| it.modified() <= until && !stops()) {
+        let (tag, key, written) = (tag_of(version, mvcc), version.key(), version.written());
+        let mut feed = |tag, value: &[u8]| {
+            feed_record(&mut digest, tag, (key, value), version.modified(), written);
+        };
+        match written.value {
+            _ if large == Large::Ids && is_large(written) => feed(tag + LARGE, &ids_of(version)),
+            Value::Bytes(value) => feed(tag, value),
+            Value::Stored(_) => feed(tag, &read(&mut pass, mvcc, version)?),
+        }
     }
-    let changes = mvcc.changes_from(mvcc.compacted());
-    for change in changes.take_while(|change| change.version.modified() <= until) {
-        feed(&mut digest, tag_of(change), &change.version);
+    Ok(digest.finish())
+}
+
+/// Reads the next stored value of a pass in the order of a snapshot.
+fn read(pass: &mut Option<Pass>, mvcc: &Mvcc, version: &Version) -> Result<Bytes, ValueError> {
+    let held = mvcc.held.as_ref().expect("only a state with files has stored values");
+    pass.get_or_insert_with(|| Pass::new(held, mvcc.versions())).read(version)
+}
+
+fn is_large(written: Written<'_>) -> bool {
+    written.value.len() > SMALL_VALUE_BYTES_MAX
+}
+
+fn ids_of(version: &Version) -> Cow<'_, [u8]> {
+    match (version.blob_ids(), version.value()) {
+        ([], Value::Bytes(value)) => blob_ids_of(value).into(),
+        (kept, _) => kept.into(),
     }
-    digest.finish()
 }
 
 fn begin_digest(revision: Revision, compacted: Revision, auth: &[u8], leases: &[u8]) -> Digest {
@@ -99,11 +147,13 @@ fn auth_bytes(auth: &AuthStore) -> Vec<u8> {
     if *auth == AuthStore::default() { Vec::new() } else { auth.encode_exactly() }
 }
 
-fn feed(digest: &mut Digest, tag: u8, version: &Version) {
-    feed_record(digest, tag, version.key(), version.modified(), version.written());
-}
-
-fn feed_record(digest: &mut Digest, tag: u8, key: &[u8], modified: Revision, written: Written<'_>) {
+fn feed_record(
+    digest: &mut Digest,
+    tag: u8,
+    (key, value): (&[u8], &[u8]),
+    modified: Revision,
+    written: Written<'_>,
+) {
     digest.number(i64::from(tag));
     digest.slice(key);
     digest.number(modified.get());
@@ -111,21 +161,15 @@ fn feed_record(digest: &mut Digest, tag: u8, key: &[u8], modified: Revision, wri
         digest.number(written.created.get());
         digest.number(written.puts);
         digest.number(written.lease);
-        digest.slice(written.value);
+        digest.slice(value);
     }
 }
 
-/// The numbers of a version, as they stand in a record.
-#[derive(Clone, Copy)]
-struct Numbers {
-    created: Revision,
-    modified: Revision,
-    version: i64,
-    lease: i64,
-}
-
-fn tag_of(change: &Change) -> u8 {
-    if change.version.is_tombstone() { TAG_DELETE } else { TAG_PUT }
+fn tag_of(version: &Version, mvcc: &Mvcc) -> u8 {
+    if version.modified() < mvcc.compacted() {
+        return TAG_BASE;
+    }
+    if version.is_tombstone() { TAG_DELETE } else { TAG_PUT }
 }
 
 /// A frozen store, and how much of it is written.
@@ -145,6 +189,9 @@ struct Output {
     parts: VecDeque<SnapshotPart>,
     buffer: BytesMut,
     has_blobs: bool,
+    /// Whether zeros stand for stored values.
+    is_blank: bool,
+    pass: Option<Pass>,
 }
 
 impl Output {
@@ -152,10 +199,10 @@ impl Output {
         self.buffer.len() >= CHUNK_BYTES || self.parts.len() >= PARTS_MAX
     }
 
-    fn record(&mut self, tag: u8, version: &Version) {
+    fn record(&mut self, mvcc: &Mvcc, version: &Version) -> Result<(), ValueError> {
         let (key, modified, written) = (version.key(), version.modified(), version.written());
-        let is_large = self.has_blobs && written.value.len() > SMALL_VALUE_BYTES_MAX;
-        let tag = if is_large { tag + LARGE } else { tag };
+        let is_large = self.has_blobs && is_large(written);
+        let tag = tag_of(version, mvcc) + if is_large { LARGE } else { 0 };
         Sink::byte(&mut self.buffer, tag);
         self.buffer.slice(key);
         if tag == TAG_DELETE {
@@ -165,34 +212,38 @@ impl Output {
                 self.buffer.signed(number);
             }
         }
-        if is_large {
-            return self.large_value(tag, version);
+        let mut write = |value: &[u8]| {
+            if tag != TAG_DELETE {
+                self.buffer.slice(value);
+            }
+            feed_record(&mut self.digest, tag, (key, value), modified, written);
+        };
+        match written.value {
+            _ if is_large => self.large_value(tag, version, mvcc),
+            Value::Bytes(value) => write(value),
+            stored @ Value::Stored(_) if self.is_blank => {
+                self.buffer.length(stored.len());
+                self.buffer.resize(self.buffer.len() + stored.len(), 0);
+            }
+            Value::Stored(_) => write(&read(&mut self.pass, mvcc, version)?),
         }
-        if tag != TAG_DELETE {
-            self.buffer.slice(written.value);
-        }
-        feed_record(&mut self.digest, tag, key, modified, written);
+        Ok(())
     }
 
-    fn large_value(&mut self, tag: u8, version: &Version) {
-        let (modified, written) = (version.modified(), version.written());
-        let ids = match version.blob_ids() {
-            [] => Cow::Owned(blob_ids_of(written.value)),
-            kept => Cow::Borrowed(kept),
-        };
-        feed_record(
-            &mut self.digest,
-            tag,
-            version.key(),
-            modified,
-            Written { value: &ids, ..written },
-        );
+    fn large_value(&mut self, tag: u8, version: &Version, mvcc: &Mvcc) {
+        let (modified, written, ids) = (version.modified(), version.written(), ids_of(version));
+        feed_record(&mut self.digest, tag, (version.key(), &ids), modified, written);
         self.buffer.length(written.value.len());
         self.buffer.write(&ids);
         self.parts.push_back(SnapshotPart::Bytes(self.buffer.split().freeze()));
-        for (start, id) in (0..).step_by(Blob::BYTES_MAX).zip(ids.as_chunks().0) {
-            let (id, value) = (BlobId::from_bytes(*id), version.shared_value());
-            let read = move || Ok(Bytes::from(value).slice(start..start + id.size()));
+        for (number, id) in decode_ids(&ids).enumerate() {
+            let (value, start) =
+                (version.shared_value(mvcc.held.as_ref()), number * Blob::BYTES_MAX);
+            let read = move || {
+                let stored = value.blobs().and_then(|mut blobs| blobs.nth(number));
+                let here = || Ok(Bytes::from(value).slice(start..start + id.size()));
+                stored.map_or_else(here, |blob| Ok(blob.read(Purpose::Pass)?))
+            };
             let blob = Blob::new(id, modified.get().cast_unsigned(), read);
             self.parts.push_back(SnapshotPart::Blob(blob));
         }
@@ -207,6 +258,8 @@ enum Stage {
     /// The changes from this one on.
     Changes(ChangeNumber),
     End,
+    /// An error is never followed by a clean end.
+    Failed,
 }
 
 impl FrozenStore {
@@ -215,11 +268,21 @@ impl FrozenStore {
         Self { mvcc, auth, leases, stage: Stage::Header, out: Output::default() }
     }
 
+    /// Gives as many bytes, but reads no file.
+    pub(crate) const fn blank(mut self) -> Self {
+        self.out.is_blank = true;
+        self
+    }
+
     /// Writes records until a chunk is full or the stage is over; returns the next stage.
-    fn write_stage(&mut self, stage: Stage) -> Stage {
+    fn write_stage(&mut self, stage: Stage) -> Result<Stage, SnapshotError> {
         let out = &mut self.out;
-        match stage {
+        Ok(match stage {
             Stage::Header => {
+                if let Some(values) = self.mvcc.values().filter(|_| out.has_blobs) {
+                    // The node would write the same blobs once more. If this fails, it tries.
+                    drop(values.write());
+                }
                 out.buffer.write(MAGIC);
                 let auth = auth_bytes(&self.auth);
                 let version = match (auth.is_empty(), self.leases.is_empty()) {
@@ -242,18 +305,18 @@ impl FrozenStore {
             }
             Stage::Base(after) => {
                 for version in self.mvcc.base_versions(after.as_deref()) {
-                    out.record(TAG_BASE, version);
+                    out.record(&self.mvcc, version)?;
                     if out.is_full() {
-                        return Stage::Base(Some(version.shared_key()));
+                        return Ok(Stage::Base(Some(version.shared_key())));
                     }
                 }
                 Stage::Changes(0)
             }
             Stage::Changes(next) => {
                 for change in self.mvcc.changes_since(next) {
-                    out.record(tag_of(change), &change.version);
+                    out.record(&self.mvcc, &change.version)?;
                     if out.is_full() {
-                        return Stage::Changes(change.version.links().change + 1);
+                        return Ok(Stage::Changes(change.version.links().change + 1));
                     }
                 }
                 Sink::byte(&mut out.buffer, TAG_END);
@@ -261,344 +324,35 @@ impl FrozenStore {
                 Stage::End
             }
             Stage::End => Stage::End,
-        }
+            Stage::Failed => return Err(SnapshotError::io("a value could not be read")),
+        })
     }
 
-    fn pull(&mut self) -> Option<SnapshotPart> {
+    fn pull(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
         while self.out.parts.is_empty() && !self.out.is_full() && !matches!(self.stage, Stage::End)
         {
             if matches!(self.stage, Stage::Base(Some(_)) | Stage::Changes(1..)) {
                 // The store is large, so the buffer need not grow in steps.
                 self.out.buffer.reserve(CHUNK_BYTES + CHUNK_BYTES / 16);
             }
-            let stage = core::mem::replace(&mut self.stage, Stage::End);
-            self.stage = self.write_stage(stage);
+            let stage = core::mem::replace(&mut self.stage, Stage::Failed);
+            self.stage = self.write_stage(stage)?;
         }
-        self.out.parts.pop_front().or_else(|| {
+        Ok(self.out.parts.pop_front().or_else(|| {
             let len = self.out.buffer.len().min(CHUNK_BYTES);
             (len > 0).then(|| SnapshotPart::Bytes(self.out.buffer.split_to(len).freeze()))
-        })
+        }))
     }
 }
 
 impl SnapshotSource for FrozenStore {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        self.pull().map(SnapshotPart::read).transpose()
+        self.pull()?.map(SnapshotPart::read).transpose()
     }
 
     fn next_part(&mut self) -> Result<Option<SnapshotPart>, SnapshotError> {
         self.out.has_blobs = self.mvcc.keeps_blob_ids;
-        Ok(self.pull())
-    }
-}
-
-/// Reads a snapshot into a new map, which keeps the ids of blobs if asked to.
-///
-/// # Errors
-///
-/// [`SnapshotError`] if the source fails, or if its bytes are not a complete, sound snapshot.
-pub(crate) fn restore(
-    source: &mut dyn SnapshotSource,
-    keeps_blob_ids: bool,
-) -> Result<(Mvcc, AuthStore, Leases), SnapshotError> {
-    let mut stream = Stream { source, chunk: Bytes::new(), at: 0 };
-    let Header { revision, compacted, auth, mut leases } = read_header(&mut stream)?;
-
-    let mut restored = Restored {
-        mvcc: Mvcc::new(revision, compacted),
-        revision,
-        compacted,
-        last_key: Bytes::new(),
-        last_revision: None,
-        digest: begin_digest(revision, compacted, &auth_bytes(&auth), &lease_bytes(&leases)),
-    };
-    restored.mvcc.keeps_blob_ids = keeps_blob_ids;
-    loop {
-        match stream.byte()? {
-            tag @ (TAG_BASE | TAG_LARGE_BASE) => restored.base(&mut stream, tag)?,
-            tag @ (TAG_PUT | TAG_LARGE_PUT | TAG_DELETE) => restored.change(&mut stream, tag)?,
-            TAG_END => break,
-            tag => return Err(stream.malformed(&format!("unknown record {tag}"))),
-        }
-    }
-    let mut mvcc = restored.end(&mut stream)?;
-    // The tombstones at the compacted revision must not make a restored store full.
-    mvcc.reclaim(usize::MAX);
-    if mvcc.attached().any(|(key, lease)| !leases.attach(lease, key)) {
-        return Err(stream.malformed("a key is attached to a lease that does not exist"));
-    }
-    Ok((mvcc, auth, leases))
-}
-
-/// What comes before the records.
-struct Header {
-    revision: Revision,
-    compacted: Revision,
-    auth: AuthStore,
-    leases: Leases,
-}
-
-fn read_header(stream: &mut Stream<'_>) -> Result<Header, SnapshotError> {
-    for expected in MAGIC {
-        if stream.byte()? != *expected {
-            return Err(stream.malformed("not a snapshot of a key-value store"));
-        }
-    }
-    let version = stream.byte()?;
-    if !(VERSION..=VERSION_WITH_LEASES).contains(&version) {
-        let text =
-            format!("format version {version}, this build reads up to {VERSION_WITH_LEASES}");
-        return Err(stream.malformed(&text));
-    }
-    let (revision, compacted) = (stream.signed()?, stream.signed()?);
-    let is_valid = revision >= Revision::FRESH.get() && (-1..=revision).contains(&compacted);
-    if !is_valid {
-        let text = format!("invalid revisions: {revision} compacted at {compacted}");
-        return Err(stream.malformed(&text));
-    }
-    let has_leases = version == VERSION_WITH_LEASES;
-    let auth =
-        if version == VERSION { AuthStore::default() } else { read_auth(stream, has_leases)? };
-    let leases = if has_leases { read_leases(stream)? } else { Leases::default() };
-    let (revision, compacted) = (Revision::new(revision), Revision::new(compacted));
-    Ok(Header { revision, compacted, auth, leases })
-}
-
-fn read_leases(stream: &mut Stream<'_>) -> Result<Leases, SnapshotError> {
-    let bytes = stream.slice()?;
-    let leases = Leases::decode(&bytes).map_err(|error| stream.malformed(&error.to_string()))?;
-    if leases.is_untouched() {
-        return Err(stream.malformed("an empty list of leases"));
-    }
-    Ok(leases)
-}
-
-fn read_auth(stream: &mut Stream<'_>, may_be_none: bool) -> Result<AuthStore, SnapshotError> {
-    let bytes = stream.slice()?;
-    if bytes.is_empty() && may_be_none {
-        return Ok(AuthStore::default());
-    }
-    let auth = AuthStore::decode(&bytes).map_err(|error| stream.malformed(&error.to_string()))?;
-    if auth == AuthStore::default() {
-        return Err(stream.malformed("an empty list of users and roles"));
-    }
-    Ok(auth)
-}
-
-/// A map that is being restored, with the values against which its next record is checked.
-struct Restored {
-    mvcc: Mvcc,
-    revision: Revision,
-    compacted: Revision,
-    last_key: Bytes,
-    last_revision: Option<Revision>,
-    digest: Digest,
-}
-
-/// A key with its version, as they stand in a record.
-struct Record {
-    key: Bytes,
-    numbers: Numbers,
-    value: Bytes,
-    /// Empty unless the record is large.
-    blob_ids: Bytes,
-}
-
-impl Restored {
-    fn base(&mut self, stream: &mut Stream<'_>, tag: u8) -> Result<(), SnapshotError> {
-        let record = Record::read(stream, tag)?;
-        let is_valid = self.last_revision.is_none()
-            && record.key > self.last_key
-            && record.numbers.modified < self.compacted
-            && record.numbers.created <= record.numbers.modified
-            && record.numbers.version > 0;
-        if !is_valid {
-            return Err(stream.malformed("invalid key at the compacted revision"));
-        }
-        self.feed(tag, &record);
-        self.mvcc.restore_base(
-            &record.key,
-            record.written(),
-            record.numbers.modified,
-            &record.blob_ids,
-        );
-        self.last_key = record.key;
-        Ok(())
-    }
-
-    fn change(&mut self, stream: &mut Stream<'_>, tag: u8) -> Result<(), SnapshotError> {
-        let record = Record::read(stream, tag)?;
-        let least = self.last_revision.unwrap_or(self.compacted).max(Revision::FRESH);
-        let is_in_order = !record.key.is_empty()
-            && record.numbers.modified >= least
-            && record.numbers.modified <= self.revision;
-        let is_put = tag != TAG_DELETE;
-        let (place, before) = self.mvcc.newest_version(&record.key);
-        if !is_in_order || !self.follows(before, &record, is_put) {
-            return Err(stream.malformed("invalid change"));
-        }
-        self.feed(tag, &record);
-        let modified = record.numbers.modified;
-        self.mvcc.record_with(modified, place, &record.key, record.written(), &record.blob_ids);
-        self.last_revision = Some(record.numbers.modified);
-        Ok(())
-    }
-
-    /// Whether a change fits to what its key was before. What a change at the compacted revision
-    /// replaced is not known any more.
-    fn follows(&self, before: Option<&Version>, record: &Record, is_put: bool) -> bool {
-        let begins =
-            record.numbers.version == 1 && record.numbers.created == record.numbers.modified;
-        if before.is_none() && record.numbers.modified == self.compacted {
-            return !is_put
-                || (record.numbers.version > 0
-                    && record.numbers.created <= record.numbers.modified);
-        }
-        match before.filter(|before| !before.is_tombstone()).map(Version::written) {
-            Some(before) => {
-                let continues = record.numbers.version == before.puts + 1
-                    && record.numbers.created == before.created;
-                !is_put || continues
-            }
-            None => is_put && begins,
-        }
-    }
-
-    fn end(self, stream: &mut Stream<'_>) -> Result<Mvcc, SnapshotError> {
-        let mut expected = [0; 8];
-        for byte in &mut expected {
-            *byte = stream.byte()?;
-        }
-        let (expected, found) = (u64::from_le_bytes(expected), self.digest.finish());
-        if expected != found {
-            let text = format!("digest {found:016x}, expected {expected:016x}");
-            return Err(stream.malformed(&text));
-        }
-        let newest = self.last_revision.unwrap_or(self.compacted).max(Revision::FRESH);
-        if newest != self.revision {
-            let (newest, revision) = (newest.get(), self.revision.get());
-            let text = format!("changes up to revision {newest}, expected {revision}");
-            return Err(stream.malformed(&text));
-        }
-        stream.finish()?;
-        Ok(self.mvcc)
-    }
-
-    fn feed(&mut self, tag: u8, record: &Record) {
-        let value = if record.blob_ids.is_empty() { &record.value } else { &record.blob_ids };
-        let written = Written { value, ..record.written() };
-        feed_record(&mut self.digest, tag, &record.key, record.numbers.modified, written);
-    }
-}
-
-impl Record {
-    fn read(stream: &mut Stream<'_>, tag: u8) -> Result<Self, SnapshotError> {
-        let key = stream.slice()?;
-        if tag == TAG_DELETE {
-            let (created, modified) = (Revision::FRESH, Revision::new(stream.signed()?));
-            let numbers = Numbers { created, modified, version: 0, lease: 0 };
-            return Ok(Self { key, numbers, value: Bytes::new(), blob_ids: Bytes::new() });
-        }
-        let numbers = Numbers {
-            created: Revision::new(stream.signed()?),
-            modified: Revision::new(stream.signed()?),
-            version: stream.signed()?,
-            lease: stream.signed()?,
-        };
-        if tag < TAG_LARGE_BASE {
-            return Ok(Self { key, numbers, value: stream.slice()?, blob_ids: Bytes::new() });
-        }
-        let len = stream.length()?;
-        let blob_ids = stream.exactly(len.div_ceil(Blob::BYTES_MAX) * BlobId::ENCODED_BYTES)?;
-        let sizes = blob_ids.as_chunks().0.iter().map(|id| BlobId::from_bytes(*id).size());
-        let expected = (0..len).step_by(Blob::BYTES_MAX).map(|at| Blob::BYTES_MAX.min(len - at));
-        if len <= SMALL_VALUE_BYTES_MAX || !sizes.eq(expected) {
-            return Err(stream.malformed("blobs that do not fit the length of their value"));
-        }
-        Ok(Self { key, numbers, value: stream.exactly(len)?, blob_ids })
-    }
-
-    fn written(&self) -> Written<'_> {
-        let Numbers { created, version, lease, modified: _ } = self.numbers;
-        Written { value: &self.value, lease, created, puts: version }
-    }
-}
-
-/// Reads the stream, wherever its chunks are cut.
-struct Stream<'a> {
-    source: &'a mut dyn SnapshotSource,
-    chunk: Bytes,
-    /// Bytes read.
-    at: u64,
-}
-
-impl Stream<'_> {
-    fn malformed(&self, what: &str) -> SnapshotError {
-        SnapshotError::malformed(format!("before byte {}: {what}", self.at))
-    }
-
-    /// Makes sure that the chunk at hand has bytes.
-    fn fill(&mut self) -> Result<(), SnapshotError> {
-        while self.chunk.is_empty() {
-            let next = self.source.next_chunk()?;
-            self.chunk = next.ok_or_else(|| self.malformed("the stream ends too early"))?;
-        }
-        Ok(())
-    }
-
-    fn byte(&mut self) -> Result<u8, SnapshotError> {
-        self.fill()?;
-        self.at += 1;
-        Ok(self.chunk.get_u8())
-    }
-
-    fn unsigned(&mut self) -> Result<u64, SnapshotError> {
-        let mut varint = Varint::default();
-        loop {
-            let byte = self.byte()?;
-            if let Some(value) = varint.push(byte).map_err(|what| self.malformed(what))? {
-                return Ok(value);
-            }
-        }
-    }
-
-    fn signed(&mut self) -> Result<i64, SnapshotError> {
-        self.unsigned().map(unfold)
-    }
-
-    fn length(&mut self) -> Result<usize, SnapshotError> {
-        usize::try_from(self.unsigned()?)
-            .map_err(|_| self.malformed("a length that exceeds the memory"))
-    }
-
-    /// Reads a length-prefixed slice.
-    fn slice(&mut self) -> Result<Bytes, SnapshotError> {
-        let len = self.length()?;
-        self.exactly(len)
-    }
-
-    /// Memory grows with the bytes that arrive, not with the announced length.
-    fn exactly(&mut self, len: usize) -> Result<Bytes, SnapshotError> {
-        if len <= self.chunk.len() {
-            self.at += len as u64;
-            return Ok(self.chunk.split_to(len));
-        }
-        let mut bytes = Vec::new();
-        while bytes.len() < len {
-            self.fill()?;
-            let part = self.chunk.split_to((len - bytes.len()).min(self.chunk.len()));
-            self.at += part.len() as u64;
-            bytes.extend_from_slice(&part);
-        }
-        Ok(bytes.into())
-    }
-
-    fn finish(&mut self) -> Result<(), SnapshotError> {
-        let mut rest = self.chunk.len();
-        while let Some(chunk) = self.source.next_chunk()? {
-            rest += chunk.len();
-        }
-        if rest == 0 { Ok(()) } else { Err(self.malformed("bytes after the end")) }
+        self.pull()
     }
 }
 

@@ -9,13 +9,14 @@ use raft_core::{Awaited, EntryId, FatalError, SnapshotError, SnapshotSource, Sta
 
 use crate::auth::{Action, AuthChange, AuthStore, Caller, Proposal, overlap_of};
 use crate::lease::Leases;
-use crate::mvcc::{Change, Detail, Mvcc, Revision, Version, as_u64};
+use crate::mvcc::{Change, Detail, Mvcc, Path, Revision, Version, as_u64};
 use crate::response::{
     Answer, AuthResponse, KeyValue, LeaseResponse, RangeResponse, Response, TxnResponse,
     encode_answer,
 };
 use crate::snapshot::{self, FrozenStore};
 use crate::validate::{Limits, Overlap};
+use crate::values::ValueError;
 use crate::{
     Command, CompactionRequest, DecodeError, Export, LeaseChange, LeaseStatus, Query, RangeRequest,
     RequestError, SharedBytes, TxnRequest,
@@ -102,20 +103,23 @@ impl KvStore {
     ///
     /// Any [`RequestError`]; the store is unchanged.
     pub fn apply_proposal(&mut self, proposal: &Proposal<'_>) -> Answer {
-        self.execute(proposal, Overlap::Refused, &mut Detail::Whole)
+        self.execute(proposal, Overlap::Refused, None, &mut Detail::Whole)
     }
 
     /// Applies a proposal as if it had the mark of [`overlapping`](crate::overlapping), and builds
     /// no answer: for the log of etcd.
     #[doc(hidden)]
-    pub fn replay(&mut self, proposal: &Proposal<'_>) {
-        _ = self.execute(proposal, Overlap::Allowed, &mut Detail::Nothing);
+    pub fn replay(&mut self, proposal: &Proposal<'_>) -> Result<(), ValueError> {
+        let path = self.mvcc.read_path(&proposal.action)?;
+        _ = self.execute(proposal, Overlap::Allowed, path, &mut Detail::Nothing);
+        Ok(())
     }
 
     pub(crate) fn execute(
         &mut self,
         proposal: &Proposal<'_>,
         overlap: Overlap,
+        path: Option<Path>,
         detail: &mut Detail,
     ) -> Answer {
         let caller = proposal.caller;
@@ -127,7 +131,7 @@ impl KvStore {
                         self.auth.check_attached(caller, self.leases.keys(lease))?;
                     }
                 }
-                self.execute_command(command, overlap, detail)
+                self.execute_command(command, overlap, path, detail)
             }
             Action::Auth(change) => self.change_auth(caller, change),
             Action::Lease(change) => self.change_lease(caller, change),
@@ -203,13 +207,14 @@ impl KvStore {
     ///
     /// Any [`RequestError`]; the store is unchanged.
     pub fn apply_command(&mut self, command: &Command<'_>) -> Answer {
-        self.execute_command(command, Overlap::Refused, &mut Detail::Whole)
+        self.execute_command(command, Overlap::Refused, None, &mut Detail::Whole)
     }
 
     fn execute_command(
         &mut self,
         command: &Command<'_>,
         overlap: Overlap,
+        path: Option<Path>,
         detail: &mut Detail,
     ) -> Answer {
         if let (Command::Txn(txn), Overlap::Allowed) = (command, overlap) {
@@ -218,7 +223,7 @@ impl KvStore {
             command.validate(&Limits::NONE)?;
         }
         let first = self.mvcc.next_change();
-        let answer = self.mvcc.apply(command, &self.leases, detail);
+        let answer = self.mvcc.apply(command, &self.leases, path, detail);
         for change in self.mvcc.made_since(first) {
             self.leases.follow(change);
         }
@@ -402,11 +407,15 @@ impl KvStore {
     /// A hash of the state: equal on all nodes that applied the same commands. Takes time in
     /// proportion to the size of the store.
     pub fn digest(&self) -> u64 {
-        snapshot::digest(&self.mvcc, &self.auth, &self.lease_bytes())
+        in_memory(snapshot::digest(&self.mvcc, &self.auth, &self.lease_bytes()))
     }
 
     /// Returns a copy-on-write snapshot of the store, which can be read while commands are applied.
     pub fn freeze(&self) -> impl SnapshotSource + use<> {
+        self.frozen()
+    }
+
+    pub(crate) fn frozen(&self) -> FrozenStore {
         FrozenStore::new(self.mvcc.clone(), Arc::clone(&self.auth), self.lease_bytes())
     }
 
@@ -419,20 +428,24 @@ impl KvStore {
         &self.mvcc
     }
 
+    pub(crate) const fn mvcc_mut(&mut self) -> &mut Mvcc {
+        &mut self.mvcc
+    }
+
     /// Creates a store from a snapshot.
     ///
     /// # Errors
     ///
     /// [`SnapshotError`] if the source fails, or if the snapshot is incomplete or invalid.
     pub fn from_snapshot(snapshot: &mut dyn SnapshotSource) -> Result<Self, SnapshotError> {
-        Self::restored(snapshot, false)
+        Self::restored(snapshot, Mvcc::default())
     }
 
     pub(crate) fn restored(
         snapshot: &mut dyn SnapshotSource,
-        is_incremental: bool,
+        empty: Mvcc,
     ) -> Result<Self, SnapshotError> {
-        let (mvcc, auth, leases) = snapshot::restore(snapshot, is_incremental)?;
+        let (mvcc, auth, leases) = snapshot::restore(snapshot, empty)?;
         Ok(Self { mvcc, auth: Arc::new(auth), leases })
     }
 
@@ -446,20 +459,20 @@ impl KvStore {
 
 impl Event {
     /// The change that made this version, without the key before it.
-    pub(crate) fn from_version(version: &Version) -> Self {
+    pub(crate) fn from_version(version: &Version, mvcc: &Mvcc) -> Self {
         if version.is_tombstone() {
             let (key, mod_revision) = (version.shared_key(), version.modified().get());
             let kv = KeyValue { key, mod_revision, ..KeyValue::default() };
             return Self { kind: EventKind::Delete, kv, prev_kv: None };
         }
-        Self { kind: EventKind::Put, kv: version.key_value(), prev_kv: None }
+        Self { kind: EventKind::Put, kv: mvcc.key_value(version), prev_kv: None }
     }
 }
 
 impl StateMachine for KvStore {
     fn apply(&mut self, _: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
         let answer = match decode_proposal(command)? {
-            Ok(proposal) => self.execute(&proposal, overlap_of(command), &mut Detail::Whole),
+            Ok(proposal) => self.execute(&proposal, overlap_of(command), None, &mut Detail::Whole),
             Err(refused) => Err(refused),
         };
         Ok(encode_answer(&answer))
@@ -475,7 +488,7 @@ impl StateMachine for KvStore {
             return self.apply(id, command);
         }
         if let Ok(proposal) = decode_proposal(command)? {
-            _ = self.execute(&proposal, overlap_of(command), &mut Detail::Nothing);
+            _ = self.execute(&proposal, overlap_of(command), None, &mut Detail::Nothing);
         }
         Ok(Bytes::new())
     }
@@ -490,13 +503,18 @@ impl StateMachine for KvStore {
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-        *self = Self::restored(snapshot, self.mvcc.keeps_blob_ids)?;
+        *self = Self::restored(snapshot, self.mvcc.emptied())?;
         Ok(())
     }
 
     fn digest(&self) -> Option<u64> {
         Some(Self::digest(self))
     }
+}
+
+/// The result for a method of the stable interface, whose stores have no files.
+pub(crate) fn in_memory<T>(read: Result<T, ValueError>) -> T {
+    read.expect("a store without files reads none")
 }
 
 /// Decodes a proposal from the log.

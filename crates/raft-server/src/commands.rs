@@ -8,6 +8,7 @@ pub mod dev;
 pub mod huge_pages;
 pub mod local_cluster;
 mod owner;
+mod progress;
 pub mod recover;
 pub mod restore;
 pub mod serve;

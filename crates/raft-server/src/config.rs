@@ -22,6 +22,7 @@ mod ignored_flags;
 mod in_effect;
 pub mod jwt;
 mod logs;
+pub(crate) mod memory;
 mod near_misses;
 mod retention;
 pub mod self_signed;
@@ -52,6 +53,7 @@ pub use self::healing::{Discovery, JoinSecret};
 pub use self::help::help;
 pub(crate) use self::help::short_help;
 pub use self::logs::{LogFormat, LogLevel, LogOutput, LogRotation};
+pub use self::memory::ValueMemory;
 pub use self::retention::Retention;
 pub use self::tls::Ports;
 pub use self::url::{Scheme, Url};
@@ -130,6 +132,8 @@ pub struct Config {
     pub snapshot_compression: SnapshotCompression,
     /// Whether snapshots name large values instead of copying them. Default off.
     pub has_incremental_snapshots: bool,
+    /// The memory of such a member, which keeps large values in files.
+    pub value_memory: Option<ValueMemory>,
     /// Largest request of a client, in bytes. Default 1.5 MiB.
     pub max_request_bytes: u64,
     /// Most operations in one transaction. Default 128.

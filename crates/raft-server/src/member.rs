@@ -31,6 +31,7 @@ pub mod state_machine;
 pub(crate) mod survey;
 pub(crate) mod transport;
 pub mod trouble;
+pub(crate) mod values;
 pub(crate) mod writes;
 
 use std::sync::Arc;
@@ -51,6 +52,7 @@ use self::freshness::CatchUp;
 use self::marker::Marker;
 use self::mirror::Mirror;
 use self::state_machine::{Announced, announcement};
+use self::values::ValueFiles;
 use crate::auth::{Access, Caller, Opener, Users, known};
 use crate::config::Config;
 use crate::store::handover::Handover;
@@ -114,6 +116,7 @@ pub struct Member {
     pub(crate) decisions: Decisions,
     /// Whether its next snapshot is incremental.
     pub(crate) gives_blobs: Arc<AtomicBool>,
+    pub(crate) value_files: ValueFiles,
     pub(crate) process: Arc<survey::Process>,
     /// Set when the member stops: streaming answers then end.
     pub stopping: watch::Sender<bool>,
@@ -198,9 +201,9 @@ impl Member {
     }
 
     /// Reserves quota for a write that makes the store larger by `cost` bytes.
-    pub(crate) fn reserve_quota(&self, cost: u64) -> Result<quota::QuotaPermit<'_>, EtcdError> {
+    pub(crate) fn reserve_quota(&self, cost: u64) -> Result<quota::QuotaPermit<'_>, Status> {
         if cost > 0 && self.has_raised(AlarmType::Nospace) {
-            return Err(EtcdError::NoSpace);
+            return Err(EtcdError::NoSpace.into());
         }
         self.quota.reserve(cost)
     }

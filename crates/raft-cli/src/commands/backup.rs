@@ -20,7 +20,8 @@ pub(crate) enum BackupCommand {
     /// Rehearse a restore, and compare the hashes that the cluster recorded
     ///
     /// Runs raftd, which has to be beside raftctl or in PATH, and needs the memory of a member. It
-    /// writes nothing. The status is 0 only if the point restores and no file for it is damaged.
+    /// writes only temporary files of large values, in TMPDIR. The status is 0 only if the point
+    /// restores and no file for it is damaged.
     #[command(after_help = "Example:\n  raftctl backup verify /srv/backups --identity key.txt")]
     Verify {
         /// The --backup-url of the cluster

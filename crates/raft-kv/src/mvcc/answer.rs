@@ -9,6 +9,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use super::range::{At, Found, as_count};
 use super::txn::branch;
 use super::{ChangeNumber, KeyRange, Mvcc, RangeReader};
+use crate::values::ValueError;
 use crate::{
     DeleteRangeResponse, PutResponse, RangeRequest, RangeResponse, RequestError, RequestOp,
     ResponseOp, TxnRequest, TxnResponse,
@@ -34,6 +35,39 @@ impl Detail {
             *self = left.checked_sub(keys()).map_or(Self::Counts, Self::Keys);
         }
         matches!(self, Self::Whole | Self::Keys(_))
+    }
+}
+
+/// Why a reader gets no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unanswered {
+    /// The store refuses the request.
+    #[error(transparent)]
+    Refused(#[from] RequestError),
+    /// A compare or a sort needs a value that cannot be read.
+    #[error(transparent)]
+    Unreadable(#[from] ValueError),
+    /// The values of a sort do not fit into memory.
+    #[error(
+        "the range would sort {bytes} bytes of values from files, and the limit is {limit}; narrow \
+         it, or sort by another field"
+    )]
+    TooMuchToSort {
+        /// The size of the stored values.
+        bytes: u64,
+        /// The limit for it.
+        limit: u64,
+    },
+    /// The lists take too much memory, or the caller has stopped the work.
+    #[error("the response would list more than 16 million keys; give the ranges a limit")]
+    TooManyKeys,
+}
+
+impl Unanswered {
+    /// The error of a method of the stable interface, whose stores have no files.
+    pub(crate) fn in_memory(self) -> RequestError {
+        let Self::Refused(error) = self else { panic!("a store without files failed: {self}") };
+        error
     }
 }
 
@@ -98,33 +132,39 @@ impl Unread {
         Self { mvcc, next: first, list_bytes: 0 }
     }
 
-    /// Adds the lists to the answer of the command. Returns `None` once `stop` is set, or if the
-    /// lists take too much memory.
+    /// Adds the lists to the answer of the command, unless `stop` is set.
+    ///
+    /// # Errors
+    ///
+    /// [`Unanswered`], although the command was applied.
     pub fn read(
         &mut self,
         request: &RequestOp<'_>,
         answer: ResponseOp,
         stop: &AtomicBool,
-    ) -> Option<AnswerReader> {
+    ) -> Result<AnswerReader, Unanswered> {
+        let count = |count: i64| usize::try_from(count).unwrap_or(0);
         let reader = match (request, answer) {
             (RequestOp::Range(range), ResponseOp::Range(counted)) => {
                 let at = if range.revision > 0 || self.next == self.mvcc.next_change() {
-                    At::Revision(self.mvcc.revision_of(range.revision).ok()?)
+                    At::Revision(self.mvcc.revision_of(range.revision)?)
                 } else {
-                    At::Change { number: self.next, count: usize::try_from(counted.count).ok()? }
+                    At::Change { number: self.next, count: count(counted.count) }
                 };
-                let mut keys = self.mvcc.read_at(range, at, stop);
+                let mut keys = self.mvcc.read_at(range, at, stop)?;
                 keys.revision = counted.revision;
                 self.list_bytes += keys.list_bytes();
                 AnswerReader::Range(keys)
             }
             (RequestOp::DeleteRange(delete), ResponseOp::DeleteRange(done)) => {
-                let listed = if delete.prev_kv { usize::try_from(done.deleted).ok()? } else { 0 };
+                let listed = if delete.prev_kv { count(done.deleted) } else { 0 };
                 let changes = self.mvcc.made_since(self.next).take(listed);
                 let versions = changes.filter_map(|change| change.replaced.as_ref()).collect();
                 self.next += done.deleted.unsigned_abs();
                 let found = Found { versions, more: false, count: done.deleted };
-                AnswerReader::DeleteRange(RangeReader::of(done.revision, found, false))
+                let mut keys = RangeReader::of(&self.mvcc, found, false);
+                keys.revision = done.revision;
+                AnswerReader::DeleteRange(keys)
             }
             (RequestOp::Put(_), ResponseOp::Put(put)) => {
                 self.next += 1;
@@ -137,13 +177,13 @@ impl Unread {
                 AnswerReader::Txn {
                     revision,
                     succeeded,
-                    responses: responses.collect::<Option<_>>()?,
+                    responses: responses.collect::<Result<_, _>>()?,
                 }
             }
             // The answer is that of another request.
-            _ => return None,
+            _ => return Err(RequestError::Unreadable.into()),
         };
-        may_go_on(self.list_bytes, stop).then_some(reader)
+        may_go_on(self.list_bytes, stop).map(|()| reader)
     }
 }
 
@@ -166,28 +206,27 @@ impl Mvcc {
         }
     }
 
-    /// Answers a transaction that writes nothing; `None` as [`Unread::read`].
+    /// Answers a transaction that writes nothing, unless `stop` is set.
     pub(crate) fn txn_reader(
         &self,
         request: &TxnRequest<'_>,
         stop: &AtomicBool,
-    ) -> Result<Option<AnswerReader>, RequestError> {
+    ) -> Result<AnswerReader, Unanswered> {
         let (succeeded, ranges) = self.check_read_txn(request)?;
         let (mut responses, mut list_bytes) = (Vec::new(), 0);
         for range in ranges {
             let keys = self.read_range(range, stop)?;
             list_bytes += keys.list_bytes();
-            if !may_go_on(list_bytes, stop) {
-                return Ok(None);
-            }
+            may_go_on(list_bytes, stop)?;
             responses.push(AnswerReader::Range(keys));
         }
-        Ok(Some(AnswerReader::Txn { revision: self.revision.get(), succeeded, responses }))
+        Ok(AnswerReader::Txn { revision: self.revision.get(), succeeded, responses })
     }
 }
 
-fn may_go_on(list_bytes: u64, stop: &AtomicBool) -> bool {
-    list_bytes <= LIST_BYTES_MAX && !stop.load(Ordering::Relaxed)
+fn may_go_on(list_bytes: u64, stop: &AtomicBool) -> Result<(), Unanswered> {
+    let goes_on = list_bytes <= LIST_BYTES_MAX && !stop.load(Ordering::Relaxed);
+    goes_on.then_some(()).ok_or(Unanswered::TooManyKeys)
 }
 
 /// The memory for the lists of one transaction. A server refuses far smaller ones by their

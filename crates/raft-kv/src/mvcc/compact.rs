@@ -103,6 +103,7 @@ impl Mvcc {
         let (version, replaced_bytes) =
             (&change.version, change.replaced.as_ref().map_or(0, version_bytes));
         self.bytes -= CHANGE_BYTES + replaced_bytes;
+        change.replaced.iter().for_each(|replaced| self.stored.remove(replaced));
         if version.is_tombstone() {
             if self.unreclaimed < self.unreleased {
                 self.released_bytes -= tombstone_bytes(version);
@@ -139,6 +140,7 @@ impl Mvcc {
         // If the revision changed a key twice, watches still read the first version.
         if let Some(old) = change.replaced.as_ref().filter(|old| old.modified() < self.compacted) {
             self.bytes -= version_bytes(old);
+            self.stored.remove(old);
             self.history.get_mut(number).replaced = None;
         }
         self.unreleased = number + 1;

@@ -5,7 +5,8 @@
 
 use super::{Mvcc, SHORT_KEYS, as_u64};
 use crate::{
-    Command, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    Command, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, SortTarget,
+    TxnRequest,
 };
 
 /// What a request would take.
@@ -20,6 +21,10 @@ pub struct Cost<'a> {
     /// Its puts that keep a value and its compares of ranges. Earlier writes can make their cost
     /// a multiple of their own.
     pub uncertain: u64,
+    /// The keys whose values its compares may have to read from files.
+    pub ordered: u64,
+    /// Whether one of its ranges is sorted by value.
+    pub sorts_values: bool,
     /// Its puts, and its reads of ranges, each of which may find all of those puts.
     pub(crate) puts: u64,
     pub(crate) lists: u64,
@@ -40,7 +45,7 @@ impl<'a> Cost<'a> {
 
     /// Whether the request takes only microseconds.
     pub const fn is_short(&self) -> bool {
-        self.keys() <= SHORT_KEYS
+        self.keys() <= SHORT_KEYS && self.ordered == 0
     }
 
     pub(crate) fn of_command(command: &Command<'a>, store: Store<'_>) -> Self {
@@ -64,7 +69,9 @@ impl<'a> Cost<'a> {
                 if let CompareTarget::Value(value) = compare.target { value.len() } else { 0 };
             let keys = keys_in(range, store) * (1 + as_u64(len / COMPARED_BYTES_PER_KEY));
             let uncertain = u64::from(!compare.range_end.is_empty());
-            Self { applied: keys, uncertain, ..Self::one(range, keys) }
+            let reads_files = compare.orders_values() && store().held.is_some();
+            let ordered = if reads_files { keys_in(range, store) } else { 0 };
+            Self { applied: keys, uncertain, ordered, ..Self::one(range, keys) }
         });
         let [success, failure] = [&txn.success, &txn.failure].map(|ops| {
             ops.iter().map(|op| Self::of_op(op, store)).fold(Self::default(), Self::and)
@@ -74,7 +81,8 @@ impl<'a> Cost<'a> {
 
     /// The cost of a range that visits this many keys.
     pub(crate) fn of_range(range: &RangeRequest<'a>, keys: u64) -> Self {
-        Self { read: keys, ..Self::one((range.key, range.range_end), keys) }
+        let sorts_values = range.sort_target == SortTarget::Value;
+        Self { read: keys, sorts_values, ..Self::one((range.key, range.range_end), keys) }
     }
 
     fn of_op(op: &RequestOp<'a>, store: Store<'_>) -> Self {
@@ -95,7 +103,7 @@ impl<'a> Cost<'a> {
 
     fn of_put(put: &PutRequest<'a>, store: Store<'_>) -> Self {
         let kept = put.ignore_value.then(|| store().newest(put.key)).flatten();
-        let kept_bytes = kept.map_or(0, |kept| as_u64(kept.written().value.len()));
+        let kept_bytes = kept.map_or(0, |kept| as_u64(kept.value().len()));
         let uncertain = u64::from(put.ignore_value);
         Self { applied: 1, puts: 1, kept_bytes, uncertain, ..Self::one((put.key, &[]), 1) }
     }
@@ -121,6 +129,8 @@ impl<'a> Cost<'a> {
             read: both(self.read, other.read),
             kept_bytes: both(self.kept_bytes, other.kept_bytes),
             uncertain: both(self.uncertain, other.uncertain),
+            ordered: both(self.ordered, other.ordered),
+            sorts_values: self.sorts_values || other.sorts_values,
             puts: both(self.puts, other.puts),
             lists: both(self.lists, other.lists),
             ..if other.largest > self.largest { other } else { self }

@@ -7,7 +7,8 @@
 use core::cmp::Ordering;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use super::{ChangeNumber, Mvcc, Revision, Version, as_u64};
+use super::{ChangeNumber, Mvcc, Revision, Unanswered, Value, Version, as_u64};
+use crate::values::{Pass, ValueError};
 use crate::{RangeRequest, RangeResponse, RequestError, SortOrder, SortTarget};
 
 /// The keys that `key` and `range_end` of a request select.
@@ -69,14 +70,20 @@ impl Mvcc {
     pub(crate) fn range(&self, request: &RangeRequest<'_>) -> Result<RangeResponse, RequestError> {
         request.validate()?;
         let at = At::Revision(self.revision_of(request.revision)?);
-        let Found { versions, more, count } = self.find(request, at, &AtomicBool::new(false));
-        let kv = if request.keys_only { Version::key_only } else { Version::key_value };
+        let found = self.find(request, at, &AtomicBool::new(false));
+        let Found { versions, more, count } = found.map_err(Unanswered::in_memory)?;
+        let kv = |it: &Version| if request.keys_only { it.key_only() } else { self.key_value(it) };
         let kvs = versions.into_iter().map(kv).collect();
         Ok(RangeResponse { revision: self.revision.get(), kvs, more, count })
     }
 
     /// Finds the keys of a valid range. Once `stop` is set, it soon returns a wrong result.
-    pub(super) fn find(&self, request: &RangeRequest<'_>, at: At, stop: &AtomicBool) -> Found<'_> {
+    pub(super) fn find(
+        &self,
+        request: &RangeRequest<'_>,
+        at: At,
+        stop: &AtomicBool,
+    ) -> Result<Found<'_>, Unanswered> {
         let range = KeyRange::new(request.key, request.range_end);
         let limit = usize::try_from(request.limit).unwrap_or(0);
         let max = if request.count_only { 0 } else { fetch_max(request, limit) };
@@ -95,9 +102,57 @@ impl Mvcc {
         }
         let more = limit > 0 && versions.len() > limit;
         let returned = if more { limit } else { versions.len() };
-        sort(request, &mut versions, returned, stop);
+        let by: Option<fn(&&Version, &&Version) -> Ordering> = match request.sort_target {
+            // `fetch` returned the keys in this order already.
+            SortTarget::Key | SortTarget::Unrecognized => None,
+            SortTarget::Version => Some(|one, two| one.written().puts.cmp(&two.written().puts)),
+            SortTarget::Create => {
+                Some(|one, two| one.written().created.cmp(&two.written().created))
+            }
+            SortTarget::Mod => Some(|one, two| one.modified().cmp(&two.modified())),
+            SortTarget::Value => {
+                self.sort_by_value(request, &mut versions, returned, stop)?;
+                None
+            }
+        };
+        if let Some(by) = by {
+            sort(request, &mut versions, (by, |it| it.key()), returned, stop);
+        }
         versions.truncate(returned);
-        Found { versions, more, count: as_count(count) }
+        Ok(Found { versions, more, count: as_count(count) })
+    }
+
+    /// As [`sort`], for which all stored values have to be in memory at once.
+    fn sort_by_value(
+        &self,
+        request: &RangeRequest<'_>,
+        versions: &mut Vec<&Version>,
+        first: usize,
+        stop: &AtomicBool,
+    ) -> Result<(), Unanswered> {
+        if versions.len() < 2 {
+            return Ok(());
+        }
+        let stored = || versions.iter().copied().filter(|version| version.is_stored());
+        let bytes = as_u64(stored().map(|version| version.value().len()).sum());
+        if bytes > SORTED_BYTES_MAX {
+            return Err(Unanswered::TooMuchToSort { bytes, limit: SORTED_BYTES_MAX });
+        }
+        let mut read = Vec::new();
+        if let Some(mut pass) = self.held.as_ref().map(|held| Pass::new(held, stored())) {
+            let values = stored().take_while(|_| !stop.load(Relaxed)).map(|it| pass.read(it));
+            read = values.collect::<Result<_, ValueError>>()?;
+        }
+        let mut read = read.iter();
+        let pairs = versions.iter().map_while(|version| match version.value() {
+            Value::Bytes(value) => Some((value, *version)),
+            Value::Stored(_) => Some((&read.next()?[..], *version)),
+        });
+        let mut pairs: Vec<_> = pairs.collect();
+        let first = first.min(pairs.len());
+        sort(request, &mut pairs, (|one, two| one.0.cmp(two.0), |it| it.1.key()), first, stop);
+        *versions = pairs.into_iter().map(|(_, version)| version).collect();
+        Ok(())
     }
 
     /// Whether a range is answered within some ten microseconds, wherever it is.
@@ -247,19 +302,17 @@ fn is_by_key_descending(request: &RangeRequest<'_>) -> bool {
 }
 
 /// Brings the `first` versions of the answer to the front, in order; equal ones are in key order.
-fn sort(request: &RangeRequest<'_>, found: &mut [&Version], first: usize, stop: &AtomicBool) {
-    let by: fn(&Version, &Version) -> Ordering = match request.sort_target {
-        // `fetch` returned the keys in this order already.
-        SortTarget::Key | SortTarget::Unrecognized => return,
-        SortTarget::Version => |one, two| one.written().puts.cmp(&two.written().puts),
-        SortTarget::Create => |one, two| one.written().created.cmp(&two.written().created),
-        SortTarget::Mod => |one, two| one.modified().cmp(&two.modified()),
-        SortTarget::Value => |one, two| one.written().value.cmp(two.written().value),
-    };
+fn sort<T>(
+    request: &RangeRequest<'_>,
+    found: &mut [T],
+    (by, key): (impl Fn(&T, &T) -> Ordering, fn(&T) -> &[u8]),
+    first: usize,
+    stop: &AtomicBool,
+) {
     let descends = request.sort_order == SortOrder::Descend;
-    let order = |one: &&Version, two: &&Version| {
+    let order = |one: &T, two: &T| {
         let order = if descends { by(two, one) } else { by(one, two) };
-        order.then_with(|| one.key().cmp(two.key()))
+        order.then_with(|| key(one).cmp(key(two)))
     };
     if first < found.len() && !stop.load(Relaxed) {
         found.select_nth_unstable_by(first, order);
@@ -288,5 +341,7 @@ const LEAF_KEYS: usize = 64;
 const SEARCH_KEYS: u64 = 8;
 /// To sort by this many bytes of a value takes about as long as to visit a key.
 const SORTED_BYTES_PER_KEY: usize = 512;
+/// The stored values that one range may sort.
+const SORTED_BYTES_MAX: u64 = 64 << 20;
 /// To sort this many keys takes some milliseconds.
 const SORTED_AT_ONCE_MAX: usize = 8192;

@@ -15,8 +15,9 @@ use std::vec;
 
 use super::node::Node;
 use super::range::{At, Found, as_count, has_filters};
-use super::{KeyRange, Mvcc, Version, as_u64};
-use crate::{KeyValue, RangeRequest, RangeResponse, RequestError, SortOrder, SortTarget};
+use super::{KeyRange, Mvcc, Unanswered, Version, as_u64};
+use crate::values::Held;
+use crate::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 
 /// The answer to a range, whose keys are read one by one.
 ///
@@ -51,8 +52,21 @@ pub struct RangeReader {
 #[derive(Clone, Debug)]
 enum Keys {
     Listed(vec::IntoIter<KeyValue>),
-    Found { versions: vec::IntoIter<Version>, keys_only: bool },
+    Found { versions: vec::IntoIter<Version>, shown: Shown },
     Frozen(FrozenKeys),
+}
+
+/// What the answer has of a version.
+#[derive(Clone, Debug)]
+struct Shown {
+    keys_only: bool,
+    held: Option<Arc<Held>>,
+}
+
+impl Shown {
+    fn of(&self, version: &Version) -> KeyValue {
+        if self.keys_only { version.key_only() } else { version.key_value(self.held.as_ref()) }
+    }
 }
 
 /// Keys that exist, in leaves that are shared with the store.
@@ -62,7 +76,7 @@ struct FrozenKeys {
     /// The next slot of the first leaf.
     slot: usize,
     left: usize,
-    keys_only: bool,
+    shown: Shown,
 }
 
 impl RangeReader {
@@ -70,8 +84,8 @@ impl RangeReader {
     pub fn for_each_left(&self, mut look: impl FnMut(&KeyValue)) {
         match &self.keys {
             Keys::Listed(kvs) => kvs.as_slice().iter().for_each(look),
-            Keys::Found { versions, keys_only } => {
-                versions.as_slice().iter().for_each(|found| look(&key_value(found, *keys_only)));
+            Keys::Found { versions, shown } => {
+                versions.as_slice().iter().for_each(|found| look(&shown.of(found)));
             }
             Keys::Frozen(keys) => keys.each_left(look),
         }
@@ -86,19 +100,16 @@ impl RangeReader {
         })
     }
 
-    pub(super) fn of(revision: i64, found: Found<'_>, keys_only: bool) -> Self {
+    pub(super) fn of(mvcc: &Mvcc, found: Found<'_>, keys_only: bool) -> Self {
         let Found { versions, more, count } = found;
         let mut versions: Vec<Version> = versions.into_iter().cloned().collect();
         // A limit or a filter may have left little of a long list.
         if versions.capacity() > SPARE_KEYS_MAX + versions.len() {
             versions.shrink_to_fit();
         }
-        Self {
-            revision,
-            more,
-            count,
-            keys: Keys::Found { versions: versions.into_iter(), keys_only },
-        }
+        let shown = Shown { keys_only, held: mvcc.held.clone() };
+        let keys = Keys::Found { versions: versions.into_iter(), shown };
+        Self { revision: mvcc.revision.get(), more, count, keys }
     }
 }
 
@@ -108,7 +119,7 @@ impl Iterator for RangeReader {
     fn next(&mut self) -> Option<KeyValue> {
         match &mut self.keys {
             Keys::Listed(kvs) => kvs.next(),
-            Keys::Found { versions, keys_only } => Some(key_value(&versions.next()?, *keys_only)),
+            Keys::Found { versions, shown } => Some(shown.of(&versions.next()?)),
             Keys::Frozen(keys) => keys.next(),
         }
     }
@@ -124,15 +135,11 @@ impl From<RangeResponse> for RangeReader {
 /// The unused capacity that a list may keep.
 const SPARE_KEYS_MAX: usize = 128;
 
-fn key_value(version: &Version, keys_only: bool) -> KeyValue {
-    if keys_only { version.key_only() } else { version.key_value() }
-}
-
 impl FrozenKeys {
     fn each_left(&self, mut look: impl FnMut(&KeyValue)) {
         let slots = self.leaves.as_slice().iter().flat_map(|leaf| leaf.items()).skip(self.slot);
         let live = slots.filter(|slot| !slot.is_tombstone()).take(self.left);
-        live.for_each(|slot| look(&key_value(slot, self.keys_only)));
+        live.for_each(|slot| look(&self.shown.of(slot)));
     }
 
     fn next(&mut self) -> Option<KeyValue> {
@@ -145,7 +152,7 @@ impl FrozenKeys {
             };
             self.slot += 1;
             if !slot.is_tombstone() {
-                let kv = key_value(slot, self.keys_only);
+                let kv = self.shown.of(slot);
                 self.left -= 1;
                 return Some(kv);
             }
@@ -159,14 +166,14 @@ impl Mvcc {
     ///
     /// # Errors
     ///
-    /// Those of [`range`](Self::range).
+    /// Those of [`range`](Self::range), and of a sort by stored values.
     pub(crate) fn read_range(
         &self,
         request: &RangeRequest<'_>,
         stop: &AtomicBool,
-    ) -> Result<RangeReader, RequestError> {
+    ) -> Result<RangeReader, Unanswered> {
         request.validate()?;
-        Ok(self.read_at(request, At::Revision(self.revision_of(request.revision)?), stop))
+        self.read_at(request, At::Revision(self.revision_of(request.revision)?), stop)
     }
 
     pub(super) fn read_at(
@@ -174,26 +181,25 @@ impl Mvcc {
         request: &RangeRequest<'_>,
         at: At,
         stop: &AtomicBool,
-    ) -> RangeReader {
+    ) -> Result<RangeReader, Unanswered> {
         let is_in_order = request.sort_target == SortTarget::Key
             && matches!(request.sort_order, SortOrder::None | SortOrder::Ascend);
         let is_plain = is_in_order && !has_filters(request) && !request.count_only;
         if !is_plain || at != At::NEWEST || self.is_short(request) {
-            let found = self.find(request, at, stop);
-            return RangeReader::of(self.revision.get(), found, request.keys_only);
+            return Ok(RangeReader::of(self, self.find(request, at, stop)?, request.keys_only));
         }
         let range = KeyRange::new(request.key, request.range_end);
         let (leaves, slot) = self.index.share_leaves(range);
         let count = self.index.count_live(range);
         let limit = usize::try_from(request.limit).unwrap_or(0);
         let left = if limit > 0 { count.min(limit) } else { count };
-        let keys =
-            FrozenKeys { leaves: leaves.into_iter(), slot, left, keys_only: request.keys_only };
-        RangeReader {
+        let shown = Shown { keys_only: request.keys_only, held: self.held.clone() };
+        let keys = FrozenKeys { leaves: leaves.into_iter(), slot, left, shown };
+        Ok(RangeReader {
             revision: self.revision.get(),
             more: left < count,
             count: as_count(count),
             keys: Keys::Frozen(keys),
-        }
+        })
     }
 }

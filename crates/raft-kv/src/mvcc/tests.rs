@@ -21,19 +21,20 @@ impl Random {
 
 fn put(mvcc: &mut Mvcc, key: &[u8], value: &[u8]) {
     let put = PutRequest { key, value, ..PutRequest::default() };
-    mvcc.apply(&Command::Put(put), &Leases::default(), &mut Detail::Whole).unwrap();
+    mvcc.apply(&Command::Put(put), &Leases::default(), None, &mut Detail::Whole).unwrap();
 }
 
 fn delete(mvcc: &mut Mvcc, key: &[u8], range_end: &[u8]) {
     let delete = DeleteRangeRequest { key, range_end, prev_kv: false };
-    mvcc.apply(&Command::DeleteRange(delete), &Leases::default(), &mut Detail::Whole).unwrap();
+    mvcc.apply(&Command::DeleteRange(delete), &Leases::default(), None, &mut Detail::Whole)
+        .unwrap();
 }
 
 /// Compacts at `behind` revisions before the newest.
 fn compact(mvcc: &mut Mvcc, behind: i64) {
     let revision = mvcc.revision.get() - behind;
     let compact = CompactionRequest { revision, physical: false };
-    mvcc.apply(&Command::Compact(compact), &Leases::default(), &mut Detail::Whole).unwrap();
+    mvcc.apply(&Command::Compact(compact), &Leases::default(), None, &mut Detail::Whole).unwrap();
 }
 
 fn key(number: u64) -> Vec<u8> {
@@ -58,7 +59,7 @@ fn check(mvcc: &Mvcc) {
 }
 
 fn digest(mvcc: &Mvcc) -> u64 {
-    crate::snapshot::digest(mvcc, &AuthStore::default(), &[])
+    crate::snapshot::digest(mvcc, &AuthStore::default(), &[]).unwrap()
 }
 
 #[test]
@@ -122,7 +123,7 @@ fn keys_are_found_whatever_they_share() {
             check(&mvcc);
         }
         for key in &keys {
-            assert_eq!(mvcc.newest(key).unwrap().written().value, key.as_slice());
+            assert_eq!(mvcc.newest(key).unwrap().value(), Value::Bytes(key));
         }
         keys.sort();
         let found = mvcc.index.slots(KeyRange::From(&[])).map(|slot| slot.key().to_vec());
@@ -205,7 +206,7 @@ fn a_frozen_map_does_not_see_what_is_written_later() {
     mvcc.reclaim(usize::MAX);
     assert_eq!(digest(&frozen), before);
     assert_eq!(frozen.keys(), 1_000);
-    assert_eq!(frozen.newest(&key(7)).unwrap().written().value, b"before");
+    assert_eq!(frozen.newest(&key(7)).unwrap().value(), Value::Bytes(b"before"));
     check(&frozen);
     check(&mvcc);
 }

@@ -4,26 +4,24 @@
 //!
 //! 1. *Path*: all compares, also those of nested transactions, are evaluated against the state
 //!    before the transaction. The outcomes are noted in the order in which execution will ask for
-//!    them.
+//!    them (`compare.rs`).
 //! 2. *Check*: everything the state can refuse about the operations on the path. Any fault refuses
 //!    the whole transaction.
 //! 3. *Execute*: cannot fail. All writes share one revision.
 
 use super::range::as_count;
-use super::{Detail, KeyRange, Mvcc, Revision, Version, Written, as_u64};
+use super::{Detail, KeyRange, Mvcc, Path, Revision, Unanswered, Value, Version, Written, as_u64};
 use crate::lease::Leases;
 use crate::validate::Limits;
+use crate::values::Purpose;
 use crate::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse,
-    PutRequest, PutResponse, RangeRequest, RequestError, RequestOp, Response, ResponseOp,
-    TxnRequest, TxnResponse,
+    Command, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest,
+    RequestError, RequestOp, Response, ResponseOp, TxnRequest, TxnResponse,
 };
 
-/// Outcomes of the transactions on the path: a transaction before those inside of it.
-type Path = Vec<bool>;
-
 impl Mvcc {
-    /// Applies a command that has passed validation.
+    /// Applies a command that has passed validation. A transaction that [reads
+    /// files](Self::read_path) comes with its path.
     ///
     /// # Errors
     ///
@@ -32,6 +30,7 @@ impl Mvcc {
         &mut self,
         command: &Command<'_>,
         leases: &Leases,
+        path: Option<Path>,
         detail: &mut Detail,
     ) -> Result<Response, RequestError> {
         let revision = self.revision.next();
@@ -45,7 +44,8 @@ impl Mvcc {
                 Ok(Response::DeleteRange(self.execute_delete_range(revision, request, detail)))
             }
             Command::Txn(request) => {
-                let path = self.check_txn(request, leases)?;
+                let path = path.unwrap_or_else(|| self.path(request).expect("it reads no file"));
+                self.check_ops(request, leases, &mut path.iter().copied(), &mut None)?;
                 Ok(Response::Txn(self.execute_txn(
                     revision,
                     request,
@@ -63,7 +63,7 @@ impl Mvcc {
     ///
     /// Any [`RequestError`].
     pub(crate) fn read_txn(&self, request: &TxnRequest<'_>) -> Result<TxnResponse, RequestError> {
-        let (succeeded, ranges) = self.check_read_txn(request)?;
+        let (succeeded, ranges) = self.check_read_txn(request).map_err(Unanswered::in_memory)?;
         let responses = ranges.map(|range| self.range(range).map(ResponseOp::Range));
         let responses = responses.collect::<Result<_, _>>()?;
         Ok(TxnResponse { revision: self.revision.get(), succeeded, responses })
@@ -73,37 +73,17 @@ impl Mvcc {
     pub(super) fn check_read_txn<'a>(
         &self,
         request: &'a TxnRequest<'a>,
-    ) -> Result<(bool, impl Iterator<Item = &'a RangeRequest<'a>> + use<'a>), RequestError> {
+    ) -> Result<(bool, impl Iterator<Item = &'a RangeRequest<'a>> + use<'a>), Unanswered> {
         if !request.is_read_only() {
-            return Err(RequestError::WriteInQuery);
+            return Err(RequestError::WriteInQuery.into());
         }
         request.validate(&Limits::NONE)?;
-        let succeeded = self.holds(request);
+        let succeeded = self.holds(request, Purpose::List)?;
         let ranges = branch(request, succeeded)
             .iter()
             .filter_map(|op| if let RequestOp::Range(range) = op { Some(range) } else { None });
         ranges.clone().try_for_each(|range| self.check_range(range))?;
         Ok((succeeded, ranges))
-    }
-
-    /// Steps one and two of a transaction.
-    fn check_txn(&self, request: &TxnRequest<'_>, leases: &Leases) -> Result<Path, RequestError> {
-        let mut path = Path::new();
-        self.find_path(request, &mut path);
-        self.check_ops(request, leases, &mut path.iter().copied(), &mut None)?;
-        Ok(path)
-    }
-
-    /// Evaluates all compares, including those of nested transactions, before any operation is
-    /// executed.
-    fn find_path(&self, request: &TxnRequest<'_>, path: &mut Path) {
-        let succeeded = self.holds(request);
-        path.push(succeeded);
-        for op in branch(request, succeeded) {
-            if let RequestOp::Txn(inner) = op {
-                self.find_path(inner, path);
-            }
-        }
     }
 
     /// Checks the operations on the path against the state before the transaction.
@@ -164,9 +144,9 @@ impl Mvcc {
     fn execute_put(&mut self, revision: Revision, request: &PutRequest<'_>) -> PutResponse {
         let (place, before) = self.newest_version(request.key);
         let before = before.filter(|before| !before.is_tombstone());
-        let prev_kv = before.filter(|_| request.prev_kv).map(Version::key_value);
+        let prev_kv = before.filter(|_| request.prev_kv).map(|it| self.key_value(it));
         let kept = before.filter(|_| request.ignore_value).cloned();
-        let value = kept.as_ref().map_or(request.value, |kept| kept.written().value);
+        let value = kept.as_ref().map_or(Value::Bytes(request.value), Version::value);
         let mut written = Written { value, lease: request.lease, created: revision, puts: 1 };
         if let Some(before) = before.map(Version::written) {
             (written.created, written.puts) = (before.created, before.puts + 1);
@@ -187,7 +167,7 @@ impl Mvcc {
         let range = KeyRange::new(request.key, request.range_end);
         let found: Vec<_> = self.keys_now(range).cloned().collect();
         let is_listed = request.prev_kv && detail.allows(|| as_u64(found.len()));
-        let prev_kvs = found.iter().filter(|_| is_listed).map(Version::key_value).collect();
+        let prev_kvs = found.iter().filter(|_| is_listed).map(|it| self.key_value(it)).collect();
         for version in &found {
             self.delete(revision, version.key());
         }
@@ -223,20 +203,6 @@ impl Mvcc {
         }
         TxnResponse { revision: self.revision.get(), succeeded, responses }
     }
-
-    fn holds(&self, request: &TxnRequest<'_>) -> bool {
-        request.compare.iter().all(|compare| self.compare(compare))
-    }
-
-    /// A compare must hold for every key of its range. An empty range is compared once, as a
-    /// missing key.
-    fn compare(&self, compare: &Compare<'_>) -> bool {
-        let mut found = self.keys_now(KeyRange::new(compare.key, compare.range_end)).peekable();
-        if found.peek().is_none() {
-            return does_hold(compare, None);
-        }
-        found.all(|version| does_hold(compare, Some(version)))
-    }
 }
 
 fn check_lease(request: &PutRequest<'_>, leases: &Leases) -> Result<(), RequestError> {
@@ -250,29 +216,6 @@ fn check_lease(request: &PutRequest<'_>, leases: &Leases) -> Result<(), RequestE
 /// Whether a put keeps a part of the key, which therefore must exist.
 fn keeps(request: &PutRequest<'_>) -> bool {
     request.ignore_value || request.ignore_lease
-}
-
-fn does_hold(compare: &Compare<'_>, version: Option<&Version>) -> bool {
-    let number = |of: fn(&Version) -> i64| version.map_or(0, of);
-    let ordering = match compare.target {
-        CompareTarget::Version(operand) => number(|version| version.written().puts).cmp(&operand),
-        CompareTarget::Create(operand) => {
-            number(|version| version.written().created.get()).cmp(&operand)
-        }
-        CompareTarget::Mod(operand) => number(|version| version.modified().get()).cmp(&operand),
-        CompareTarget::Lease(operand) => number(|version| version.written().lease).cmp(&operand),
-        CompareTarget::Value(operand) => match version {
-            Some(version) => version.written().value.cmp(operand),
-            // A missing key has no value, not an empty one.
-            None => return false,
-        },
-    };
-    match compare.result {
-        CompareResult::Equal => ordering.is_eq(),
-        CompareResult::NotEqual => ordering.is_ne(),
-        CompareResult::Greater => ordering.is_gt(),
-        CompareResult::Less => ordering.is_lt(),
-    }
 }
 
 pub(super) fn branch<'a>(request: &'a TxnRequest<'a>, succeeded: bool) -> &'a [RequestOp<'a>] {

@@ -7,8 +7,9 @@
 //! modified    8 bytes
 //! key start   1 byte: where the key begins; the highest bit is set if there are blob ids
 //! numbers     varints: puts, length of the key, lease, age, change, distance of the skip, depth
-//! key, value
+//! key, value  a *stored* value is left out, because the files of the node have it
 //! blob ids    of a large value, one for each MiB, if the store takes incremental snapshots
+//! is stored   1 byte, behind blob ids
 //! ```
 //!
 //! * A version never changes once it is written: the index, the history, frozen snapshots and
@@ -17,12 +18,14 @@
 
 use core::fmt;
 use core::ops::Range;
+use std::sync::Arc;
 
 use raft_core::{Blob, BlobId};
 
 use super::revision::{ChangeNumber, Revision};
 use crate::codec::Sink;
 use crate::shared_bytes::Allocation;
+use crate::values::{Held, StoredValue};
 use crate::{KeyValue, SharedBytes};
 
 /// A key, and what it was from one revision until its next change. A clone shares it.
@@ -32,7 +35,7 @@ pub(crate) struct Version(Allocation);
 /// The fields that a change writes for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Written<'a> {
-    pub(crate) value: &'a [u8],
+    pub(crate) value: Value<'a>,
     /// The lease the key is attached to; 0 for none.
     pub(crate) lease: i64,
     /// The revision that created this generation of the key; meaningless for a tombstone.
@@ -41,9 +44,26 @@ pub(crate) struct Written<'a> {
     pub(crate) puts: i64,
 }
 
+/// A value, as a version has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Value<'a> {
+    Bytes(&'a [u8]),
+    /// The ids of [`blob_ids_of`] its bytes.
+    Stored(&'a [u8]),
+}
+
+impl Value<'_> {
+    pub(crate) fn len(self) -> usize {
+        match self {
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Stored(ids) => decode_ids(ids).map(BlobId::size).sum(),
+        }
+    }
+}
+
 impl Written<'_> {
     pub(crate) const TOMBSTONE: Self =
-        Self { value: &[], lease: 0, created: Revision::FRESH, puts: 0 };
+        Self { value: Value::Bytes(&[]), lease: 0, created: Revision::FRESH, puts: 0 };
 }
 
 /// The place of a version in the history.
@@ -74,8 +94,15 @@ const HEAD_BYTES_MAX: usize = NUMBERS_AT + 7 * 10;
 /// The encoded ids of the blobs of a value; none if it is small.
 pub(crate) fn blob_ids_of(value: &[u8]) -> Vec<u8> {
     let large = if value.len() > SMALL_VALUE_BYTES_MAX { value } else { &[] };
-    let id = |piece: &[u8]| BlobId::new(blake3::hash(piece).as_bytes(), piece.len());
-    large.chunks(Blob::BYTES_MAX).flat_map(|piece| id(piece).to_bytes()).collect()
+    large.chunks(Blob::BYTES_MAX).flat_map(|piece| blob_id(piece).to_bytes()).collect()
+}
+
+pub(crate) fn blob_id(bytes: &[u8]) -> BlobId {
+    BlobId::new(blake3::hash(bytes).as_bytes(), bytes.len())
+}
+
+pub(crate) fn decode_ids(ids: &[u8]) -> impl Iterator<Item = BlobId> {
+    ids.as_chunks().0.iter().copied().map(BlobId::from_bytes)
 }
 
 impl Version {
@@ -83,7 +110,7 @@ impl Version {
         Self::with_blob_ids(key, modified, written, links, &[])
     }
 
-    /// `blob_ids` are empty, or those of [`blob_ids_of`].
+    /// `blob_ids` are empty, or those of [`blob_ids_of`]. A stored value brings its own.
     pub(crate) fn with_blob_ids(
         key: &[u8],
         modified: Revision,
@@ -91,7 +118,11 @@ impl Version {
         links: Links,
         blob_ids: &[u8],
     ) -> Self {
-        let len = HEAD_BYTES_MAX + key.len() + written.value.len() + blob_ids.len();
+        let (value, blob_ids) = match written.value {
+            Value::Bytes(value) => (value, blob_ids),
+            Value::Stored(ids) => (&[][..], ids),
+        };
+        let len = HEAD_BYTES_MAX + key.len() + value.len() + blob_ids.len() + 1;
         let mut bytes = Vec::with_capacity(len);
         bytes.write(&modified.get().to_le_bytes());
         bytes.byte(0);
@@ -107,8 +138,11 @@ impl Version {
         let flag = if blob_ids.is_empty() { 0 } else { HAS_BLOB_IDS };
         bytes[KEY_START_AT] = u8::try_from(bytes.len()).expect("the head is short") | flag;
         bytes.write(key);
-        bytes.write(written.value);
-        bytes.write(blob_ids);
+        bytes.write(value);
+        if !blob_ids.is_empty() {
+            bytes.write(blob_ids);
+            bytes.byte(value.is_empty().into());
+        }
         Self(Allocation::from_header_and_slice((), &bytes))
     }
 
@@ -128,7 +162,7 @@ impl Version {
     pub(crate) fn written(&self) -> Written<'_> {
         let [puts, key_len, lease, age] = self.numbers();
         Written {
-            value: &self.0.slice[self.value_range(self.key_of_len(key_len).end)],
+            value: self.value_from(self.key_of_len(key_len).end),
             lease: lease.cast_signed(),
             created: Revision::new(self.modified().get().wrapping_sub(age.cast_signed())),
             puts: puts.cast_signed(),
@@ -141,22 +175,41 @@ impl Version {
         Links { change, skip: change - distance, depth }
     }
 
+    pub(crate) fn value(&self) -> Value<'_> {
+        self.value_from(self.key_range().end)
+    }
+
+    pub(crate) fn is_stored(&self) -> bool {
+        self.has_blob_ids() && self.0.slice.last() == Some(&1)
+    }
+
+    /// The blobs of a stored value; none for any other.
+    pub(crate) fn stored_ids(&self) -> impl Iterator<Item = BlobId> {
+        decode_ids(if self.is_stored() { self.blob_ids() } else { &[] })
+    }
+
     /// The key, which keeps the whole version in memory.
     pub(crate) fn shared_key(&self) -> SharedBytes {
         SharedBytes::part_of(&self.0, self.key_range())
     }
 
-    pub(crate) fn key_value(&self) -> KeyValue {
-        KeyValue { value: self.shared_value(), ..self.key_only() }
+    /// `held` is that of the state to which the version belongs.
+    pub(crate) fn key_value(&self, held: Option<&Arc<Held>>) -> KeyValue {
+        KeyValue { value: self.shared_value(held), ..self.key_only() }
     }
 
-    pub(crate) fn shared_value(&self) -> SharedBytes {
+    pub(crate) fn shared_value(&self, held: Option<&Arc<Held>>) -> SharedBytes {
+        if self.is_stored() {
+            let held = Arc::clone(held.expect("only a state with files has stored values"));
+            return SharedBytes::stored(StoredValue { version: self.clone(), held });
+        }
         SharedBytes::part_of(&self.0, self.value_range(self.key_range().end))
     }
 
     /// What [`with_blob_ids`](Self::with_blob_ids) was given.
     pub(crate) fn blob_ids(&self) -> &[u8] {
-        &self.0.slice[self.value_range(self.key_range().end).end..]
+        let rest = &self.0.slice[self.value_range(self.key_range().end).end..];
+        rest.split_last().map_or(rest, |(_, ids)| ids)
     }
 
     pub(crate) fn key_only(&self) -> KeyValue {
@@ -174,14 +227,28 @@ impl Version {
     /// The length of key and value.
     pub(crate) fn content_len(&self) -> usize {
         let key = self.key_range();
-        self.value_range(key.end).end - key.start
+        key.len() + self.value_from(key.end).len()
+    }
+
+    fn has_blob_ids(&self) -> bool {
+        self.0.slice[KEY_START_AT] & HAS_BLOB_IDS != 0
+    }
+
+    fn value_from(&self, start: usize) -> Value<'_> {
+        if self.is_stored() {
+            return Value::Stored(&self.0.slice[start..self.0.slice.len() - 1]);
+        }
+        Value::Bytes(&self.0.slice[self.value_range(start)])
     }
 
     fn value_range(&self, start: usize) -> Range<usize> {
-        let end = self.0.slice.len();
-        if self.0.slice[KEY_START_AT] & HAS_BLOB_IDS == 0 {
-            return start..end;
+        if !self.has_blob_ids() {
+            return start..self.0.slice.len();
         }
+        if self.is_stored() {
+            return start..start;
+        }
+        let end = self.0.slice.len() - 1;
         let blobs = (end - start).div_ceil(Blob::BYTES_MAX + BlobId::ENCODED_BYTES);
         start..end - blobs * BlobId::ENCODED_BYTES
     }
@@ -216,7 +283,7 @@ impl Version {
 
 impl fmt::Debug for Version {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.key_value(), formatter)
+        fmt::Debug::fmt(&(self.key_only(), self.value()), formatter)
     }
 }
 
@@ -230,7 +297,8 @@ mod tests {
         for number in [1, 127, 128, -1, i64::MIN, i64::MAX] {
             for (key, links) in [(&[7; 1][..], Links::FORGOTTEN), (&[0x80; 300], far)] {
                 let (modified, created) = (Revision::NEWEST, Revision::new(number));
-                let written = Written { value: b"value", lease: number, created, puts: number };
+                let written =
+                    Written { value: Value::Bytes(b"value"), lease: number, created, puts: number };
                 let version = Version::new(key, modified, written, links);
                 assert_eq!((version.key(), version.modified()), (key, modified));
                 assert_eq!((version.written(), version.links()), (written, links));
@@ -244,13 +312,17 @@ mod tests {
         let most = Blob::BYTES_MAX;
         for (len, blobs) in [(1024, 0), (1025, 1), (most, 1), (most + 1, 2), (2 * most, 2)] {
             let value = vec![7; len];
-            let written = Written { value: &value, lease: 0, created: Revision::FRESH, puts: 1 };
+            let written = Written { value: Value::Bytes(&value), puts: 1, ..Written::TOMBSTONE };
             let (ids, links) = (blob_ids_of(&value), Links::FORGOTTEN);
             let version = Version::with_blob_ids(b"key", Revision::FRESH, written, links, &ids);
             assert_eq!(ids.len(), blobs * BlobId::ENCODED_BYTES);
-            assert!(version.written() == written && version.key_value().value == value[..]);
+            assert!(version.written() == written && version.key_value(None).value == value[..]);
             assert_eq!((version.key(), version.blob_ids()), (&b"key"[..], &ids[..]));
-            assert_eq!(version.content_len(), 3 + len);
+            assert_eq!((version.content_len(), version.is_stored()), (3 + len, false));
+            let written = Written { value: Value::Stored(&ids), ..written };
+            let stored = Version::new(b"key", Revision::FRESH, written, links);
+            assert!(blobs == 0 || stored.written() == written && stored.content_len() == 3 + len);
+            assert_eq!((stored.stored_ids().count(), stored.blob_ids()), (blobs, &ids[..]));
         }
     }
 
@@ -258,7 +330,8 @@ mod tests {
     #[test]
     fn the_head_of_one_of_ten_million_keys_has_at_most_twenty_bytes() {
         let revision = Revision::new(10_000_000);
-        let written = Written { value: &[0; 100], lease: 0, created: revision, puts: 1 };
+        let written =
+            Written { value: Value::Bytes(&[0; 100]), lease: 0, created: revision, puts: 1 };
         let links = Links { change: 10_000_000, skip: 10_000_000, depth: 0 };
         assert!(Version::new(&[0; 30], revision, written, links).0.slice.len() <= 150);
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raft_core::{Awaited, FatalError};
 
 use super::{Events, SharedStore, is_short};
-use crate::mvcc::{AnswerReader, Cost, Detail, Revision, Unread, View};
+use crate::mvcc::{AnswerReader, Cost, Detail, Revision, Unanswered, Unread, View};
 use crate::{
     Action, Answer, Caller, Command, KeyValue, RangeReader, RangeRequest, RequestError, Response,
     ResponseOp, TxnRequest, encode_answer,
@@ -24,12 +24,15 @@ pub struct Executed {
 }
 
 impl Executed {
-    /// Encodes a complete answer that has at most this many bytes of keys and values.
+    /// Encodes a complete answer that has at most this many bytes of keys and values, and no stored
+    /// value.
     pub fn encode_if_short(&self, bytes_max: usize) -> Option<Bytes> {
         let bytes = match &self.answer {
             Ok(Response::Put(put)) => content_len(put.prev_kv.as_slice()),
             Ok(Response::DeleteRange(delete)) => content_len(&delete.prev_kvs),
-            Ok(Response::Txn(txn)) => txn.responses.iter().map(op_len).sum(),
+            Ok(Response::Txn(txn)) => {
+                txn.responses.iter().map(op_len).fold(0, usize::saturating_add)
+            }
             Ok(_) | Err(_) => 0,
         };
         (self.unread.is_none() && bytes <= bytes_max).then(|| encode_answer(&self.answer))
@@ -41,12 +44,14 @@ fn op_len(op: &ResponseOp) -> usize {
         ResponseOp::Range(range) => content_len(&range.kvs),
         ResponseOp::Put(put) => content_len(put.prev_kv.as_slice()),
         ResponseOp::DeleteRange(delete) => content_len(&delete.prev_kvs),
-        ResponseOp::Txn(txn) => txn.responses.iter().map(op_len).sum(),
+        ResponseOp::Txn(txn) => txn.responses.iter().map(op_len).fold(0, usize::saturating_add),
     }
 }
 
 fn content_len(kvs: &[KeyValue]) -> usize {
-    kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
+    let len =
+        |kv: &KeyValue| kv.value.as_stored().map_or(kv.key.len() + kv.value.len(), |_| usize::MAX);
+    kvs.iter().map(len).fold(0, usize::saturating_add)
 }
 
 /// The next changes of all keys.
@@ -110,9 +115,9 @@ impl SharedStore {
         caller: Option<Caller<'_>>,
         request: &RangeRequest<'_>,
         stop: &AtomicBool,
-    ) -> Result<RangeReader, RequestError> {
+    ) -> Result<RangeReader, Unanswered> {
         let store = self.read();
-        store.auth().check_range(caller, request)?;
+        store.auth().check_range(caller, request).map_err(RequestError::from)?;
         if store.mvcc().is_short(request) {
             return store.mvcc().read_range(request, stop);
         }
@@ -121,15 +126,15 @@ impl SharedStore {
         frozen.read_range(request, stop)
     }
 
-    /// Like [`read_txn_for`](Self::read_txn_for); `None` as [`Unread::read`].
+    /// Like [`read_txn_for`](Self::read_txn_for), unless `stop` is set.
     pub fn txn_reader(
         &self,
         caller: Option<Caller<'_>>,
         request: &TxnRequest<'_>,
         stop: &AtomicBool,
-    ) -> Result<Option<AnswerReader>, RequestError> {
+    ) -> Result<AnswerReader, Unanswered> {
         let store = self.read();
-        store.auth().check_read_txn(caller, request)?;
+        store.auth().check_read_txn(caller, request).map_err(RequestError::from)?;
         if is_short(request, &store) {
             return store.mvcc().txn_reader(request, stop);
         }

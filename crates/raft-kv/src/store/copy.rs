@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{Event, EventKind, KvStore};
-use crate::mvcc::{Mvcc, Revision, Written};
+use crate::mvcc::{Mvcc, Revision, Value, Written};
 
 /// The time to live, in seconds, of a lease that a copied key names before the lease is copied.
 const UNKNOWN_TTL: i64 = 60;
@@ -28,7 +28,12 @@ impl KvStore {
                         self.leases.set_ttl(kv.lease, UNKNOWN_TTL);
                     }
                     let created = Revision::new(kv.create_revision);
-                    Written { value: &kv.value, lease: kv.lease, created, puts: kv.version }
+                    Written {
+                        value: Value::Bytes(&kv.value),
+                        lease: kv.lease,
+                        created,
+                        puts: kv.version,
+                    }
                 }
             };
             let (place, _) = self.mvcc.newest_version(&kv.key);

@@ -67,7 +67,7 @@ fn nodes_agree_whether_they_answer_at_once_later_or_not_at_all() {
                         ResponseOp::Txn(answer),
                         &AtomicBool::new(false),
                     );
-                    assert_eq!(read.map(whole), Some(ResponseOp::Txn(expected)), "seed {seed}");
+                    assert_eq!(read.map(whole), Ok(ResponseOp::Txn(expected)), "seed {seed}");
                     read_later += 1;
                 }
                 (_, _, answer, expected) => assert_eq!(answer, expected, "seed {seed}"),

@@ -118,7 +118,7 @@ impl Content {
             BackupFormat::Etcd => Self::Etcd(machine.store.export()),
             BackupFormat::Raftd => Self::Raftd {
                 keys: machine.store.stats().keys,
-                first: machine.snapshot()?,
+                first: machine.blank_snapshot(),
                 second: machine.snapshot()?,
             },
         })

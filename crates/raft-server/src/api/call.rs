@@ -33,7 +33,7 @@ impl Origin {
     }
 
     /// The queues of the client's connection.
-    pub(super) fn turns(&self) -> Option<&Turns> {
+    pub(crate) fn turns(&self) -> Option<&Turns> {
         self.reservation.as_deref().map(Reservation::turns)
     }
 
@@ -48,7 +48,7 @@ impl Origin {
     pub(super) fn read_long<'a, T, F>(
         &'a self,
         member: &'a Arc<Member>,
-        keys: u64,
+        work: Work,
         read: F,
     ) -> impl Future<Output = Result<T, Status>>
     where
@@ -57,7 +57,7 @@ impl Origin {
     {
         let (own, caller) = (Arc::clone(member), self.caller.clone());
         let read = move |stop: &AtomicBool| read(&own, caller.as_ref(), stop);
-        Box::pin(member.turns.run(self.turns(), Work::Read(keys), read))
+        Box::pin(member.turns.run(self.turns(), work, read))
     }
 
     /// Records a response of a watch.

@@ -8,7 +8,7 @@ use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use raft_api::tonic::{Request, Response, Status, async_trait};
 use raft_api::v3electionpb as pb;
 use raft_api::v3electionpb::election_server::Election;
-use raft_kv::{Changes, EventKind};
+use raft_kv::{Changes, EventKind, Purpose};
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::sync::watch::Receiver;
 
@@ -19,7 +19,6 @@ use super::watch::stream::changes;
 use crate::auth::Opener;
 use crate::member::freshness::Freshness;
 use crate::shutdown::asked_to_stop;
-use crate::store::protobuf;
 use crate::store::watchers::Keys;
 
 #[async_trait]
@@ -176,17 +175,18 @@ impl Api {
             // or a compaction, the present keys tell which client is elected.
             let next = changes(&self.0, origin, (self.0.store.view(), keys), (revision + 1, 1));
             let next = next.await?.ok().and_then(|changes| only_put(&changes));
-            known = next.map(|kv| (kv.mod_revision, Some(kv)));
+            let mut next = origin.read_pairs(&self.0, Vec::from_iter(next), Purpose::Get).await?;
+            known = next.pop().map(|kv| (kv.mod_revision, Some(kv)));
         }
     }
 }
 
 /// The first change, if it is a put and the only change of its revision.
-fn only_put(changes: &Changes) -> Option<KeyValue> {
+fn only_put(changes: &Changes) -> Option<raft_kv::KeyValue> {
     let mut events = changes.events();
     let put = events.next().filter(|first| first.kind == EventKind::Put)?;
     let is_alone = events.next().is_none_or(|next| next.kv.mod_revision > put.kv.mod_revision);
-    is_alone.then(|| protobuf::key_value(put.kv))
+    is_alone.then_some(put.kv)
 }
 
 fn not_leader() -> Status {

@@ -4,6 +4,7 @@ pub(crate) mod fields;
 pub(crate) mod framing;
 pub(crate) mod message;
 pub mod range_stream;
+pub(crate) mod reading;
 pub(crate) mod response;
 
 use bytes::Bytes;

@@ -3,26 +3,30 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::kv_server::Kv;
 use raft_api::etcdserverpb::request_op::Request as Op;
 use raft_api::prost::Message;
-use raft_api::tonic::codegen::{BoxStream, tokio_stream};
+use raft_api::tonic::codegen::BoxStream;
 use raft_api::tonic::{Request, Response, Status, async_trait};
 use raft_kv::{
-    AnswerReader, Command, CompactionRequest, Query, RequestOp, Response as Answer, ResponseOp,
+    AnswerReader, Command, CompactionRequest, Cost, Purpose, Query, RequestOp, Response as Answer,
+    ResponseOp,
 };
 use tokio::time::Instant;
 
 use super::Api;
 use super::call::{Origin, Report};
+use super::encoding::framing::PREFIX_BYTES;
 use super::encoding::message::KvMessage;
 use super::encoding::range_stream::{self, RangeParts};
 use crate::auth::{Caller, Opener, known};
 use crate::member::Member;
 use crate::member::writes::{Write, must_be_affordable};
 use crate::store::overtaken::{UntilOvertaken, overtaken};
-use crate::store::protobuf;
+use crate::store::protobuf::{self, unanswered};
+use crate::store::turns::Work;
 
 impl Api {
     /// Waits until the local store may answer a read.
@@ -44,11 +48,7 @@ impl Api {
     ) -> Result<KvMessage, Status> {
         let read = |member: &Member, caller: Option<&Caller>, request: &_, stop: &_| {
             let keys = member.store.range_reader(known(caller), &protobuf::range(request), stop);
-            message(
-                member,
-                AnswerReader::Range(keys.map_err(|error| protobuf::refused(&error))?),
-                stop,
-            )
+            message(member, AnswerReader::Range(keys.map_err(unanswered)?), stop)
         };
         let mut report = origin.report(&self.0, "Range");
         let answer = self.read_range(origin, request, &mut report, read).await;
@@ -92,6 +92,24 @@ impl Api {
         end_read(origin, report, answer)
     }
 
+    /// Converts a whole response to a message of prost.
+    pub(super) async fn decode<T: Message + Default>(
+        &self,
+        origin: Origin,
+        message: KvMessage,
+        is_read: bool,
+    ) -> Result<T, Status> {
+        let pieces = origin.read_all(Arc::clone(&self.0), message.map(Ok)).try_collect::<Vec<_>>();
+        let whole = pieces.await.map_err(|end| if is_read { end } else { applied_but(&end) })?;
+        T::decode(&whole.concat()[PREFIX_BYTES..]).map_err(|it| Status::internal(it.to_string()))
+    }
+
+    /// The queue of a long read. One that waits for the disk must not hold up the others.
+    fn work(&self, cost: &Cost<'_>, keys: u64) -> Work {
+        let reads_files = cost.ordered > 0 || cost.sorts_values && self.0.store.values().is_some();
+        if reads_files { Work::Order } else { Work::Read(keys) }
+    }
+
     /// Waits until a range may be read, and calls `read` where it delays no other call.
     async fn read_range<'a, T: Send + 'static, F>(
         &self,
@@ -115,9 +133,11 @@ impl Api {
         } else {
             let request = Box::new(request.clone());
             origin
-                .read_long(&self.0, report.cost.keys(), move |member, caller, stop| {
-                    read(member, caller, &request, stop)
-                })
+                .read_long(
+                    &self.0,
+                    self.work(&report.cost, report.cost.keys()),
+                    move |member, caller, stop| read(member, caller, &request, stop),
+                )
                 .await
         };
         self.0.metrics.ranged(read.is_ok(), began.elapsed());
@@ -144,9 +164,11 @@ impl Api {
         must_be_affordable(&report.cost)?;
         let request = request.clone();
         origin
-            .read_long(&self.0, report.cost.keys(), move |member, caller, stop| {
-                answer_txn(member, caller, &request, stop)
-            })
+            .read_long(
+                &self.0,
+                self.work(&report.cost, report.cost.keys()),
+                move |member, caller, stop| answer_txn(member, caller, &request, stop),
+            )
             .await
     }
 
@@ -171,10 +193,11 @@ impl Api {
             let answer = response_op(answer)?;
             let Some(mut unread) = unread else { return message(member, answer.into(), &NEVER) };
             let request = request.clone();
-            let read = origin.read_long(member, cost.read, move |member, _, stop| {
-                let answer = unread.read(&request_op(to_command(&request)?), answer, stop);
-                message(member, answer.ok_or_else(too_many_keys)?, stop)
-            });
+            let read =
+                origin.read_long(member, self.work(cost, cost.read), move |member, _, stop| {
+                    let answer = unread.read(&request_op(to_command(&request)?), answer, stop);
+                    message(member, answer.map_err(unanswered)?, stop)
+                });
             let answer = Box::pin(unless_overtaken(member, read)).await.and_then(|answer| {
                 origin.reserve(answer.list_bytes().saturating_sub(listed * LISTED_KEY_BYTES))?;
                 Ok(answer)
@@ -205,7 +228,8 @@ impl Kv for Api {
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
         let (origin, request) = Origin::take(request);
-        self.run_range(&origin, &request).await?.decode().map(Response::new)
+        let message = self.run_range(&origin, &request).await?;
+        self.decode(origin, message, true).await.map(Response::new)
     }
 
     async fn range_stream(
@@ -218,7 +242,7 @@ impl Kv for Api {
         range_stream::check(&asked)?;
         let read = |member: &Member, caller: Option<&Caller>, request: &_, stop: &_| {
             let keys = member.store.range_reader(known(caller), &protobuf::range(request), stop);
-            let keys = keys.map_err(|error| protobuf::refused(&error))?;
+            let keys = keys.map_err(unanswered)?;
             Ok(RangeParts::new(member.header(keys.revision), keys))
         };
         let mut report = origin.report(&self.0, "RangeStream");
@@ -226,12 +250,22 @@ impl Kv for Api {
         report.response_bytes = parts.as_ref().map_or(0, |parts| parts.bytes);
         let parts = report.end(parts)?;
         origin.reserve(parts.held_bytes)?;
-        let parts = UntilOvertaken::new(parts, &member.store).map(move |part| {
-            member.must_serve_streams()?;
-            member.must_be_allowed_to_read(&opener, (&asked.key, &asked.range_end))?;
-            part?
+        let parts = stream::iter(UntilOvertaken::new(parts, &member.store));
+        let call = Arc::new((member, opener, origin, asked));
+        let parts = parts.then(move |part| {
+            let call = Arc::clone(&call);
+            async move {
+                let (member, opener, origin, asked) = &*call;
+                member.must_serve_streams()?;
+                member.must_be_allowed_to_read(opener, (&asked.key, &asked.range_end))?;
+                let (part, kvs) = part?;
+                let kvs = origin.read_pairs(member, kvs, Purpose::List).await?;
+                Ok(pb::RangeStreamResponse {
+                    range_response: Some(pb::RangeResponse { kvs, ..part }),
+                })
+            }
         });
-        Ok(Response::new(Box::pin(tokio_stream::iter(parts))))
+        Ok(Response::new(Box::pin(parts)))
     }
 
     async fn put(
@@ -239,7 +273,8 @@ impl Kv for Api {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         let (origin, request) = Origin::take(request);
-        self.run_put(&origin, &request).await?.decode().map(Response::new)
+        let message = self.run_put(&origin, &request).await?;
+        self.decode(origin, message, false).await.map(Response::new)
     }
 
     async fn delete_range(
@@ -247,7 +282,8 @@ impl Kv for Api {
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         let (origin, request) = Origin::take(request);
-        self.run_delete(&origin, &request).await?.decode().map(Response::new)
+        let message = self.run_delete(&origin, &request).await?;
+        self.decode(origin, message, false).await.map(Response::new)
     }
 
     async fn txn(
@@ -255,7 +291,8 @@ impl Kv for Api {
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
         let (origin, request) = Origin::take(request);
-        self.run_txn(&origin, &request).await?.decode().map(Response::new)
+        let message = self.run_txn(&origin, &request).await?;
+        self.decode(origin, message, is_read_only(&request)).await.map(Response::new)
     }
 
     async fn compact(
@@ -288,7 +325,7 @@ fn answer_txn(
     stop: &AtomicBool,
 ) -> Result<KvMessage, Status> {
     let answer = member.store.txn_reader(known(caller), &protobuf::txn(request)?, stop);
-    let answer = answer.map_err(|error| protobuf::refused(&error))?.ok_or_else(too_many_keys)?;
+    let answer = answer.map_err(unanswered)?;
     if let AnswerReader::Txn { responses, .. } = &answer {
         member.metrics.txn_read(responses.len() as u64);
     }
@@ -363,12 +400,6 @@ fn is_serializable(request: &pb::TxnRequest) -> bool {
 /// The error for a response of the store that does not match the request, which is a bug.
 fn mismatched() -> Status {
     Status::internal("etcdserver: the store's answer does not belong to the request")
-}
-
-fn too_many_keys() -> Status {
-    Status::resource_exhausted(
-        "etcdserver: the response would list more than 16 million keys; give the ranges a limit",
-    )
 }
 
 /// The error for a write whose answer cannot be sent. Clients do not repeat a call after its code.

@@ -214,7 +214,7 @@ impl Api {
                 read(&self.0, origin.caller.as_ref())
             } else {
                 origin
-                    .read_long(&self.0, report.cost.read, |member, caller, _| {
+                    .read_long(&self.0, Work::Read(report.cost.read), |member, caller, _| {
                         Ok(read(member, caller))
                     })
                     .await?

@@ -304,7 +304,9 @@ impl Api {
         // The memory of the answer is free again before the call ends.
         let reservation = origin.reservation.as_ref().map(|reservation| reservation.another());
         let origin = Origin { reservation, ..origin.clone() };
-        let answer: pb::TxnResponse = Box::pin(self.run_txn(&origin, &txn)).await?.decode()?;
+        let message = Box::pin(self.run_txn(&origin, &txn)).await?;
+        let answer: pb::TxnResponse =
+            self.decode(origin, message, super::kv::is_read_only(&txn)).await?;
         let revision = answer.header.unwrap_or_default().revision;
         let ranges = answer.responses.into_iter().filter_map(|op| match op.response? {
             Answer::ResponseRange(range) => Some(range.kvs),

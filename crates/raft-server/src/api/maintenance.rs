@@ -4,15 +4,16 @@ use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_api::etcdserverpb::maintenance_server::Maintenance;
+use raft_api::tonic::metadata::MetadataValue;
 use raft_api::tonic::{Request, Response, Status, async_trait};
-use raft_kv::KeysHash;
+use raft_kv::{KeysHash, Large};
 use raft_runtime::{RoleName, SyncMode};
 
 use super::Api;
 use super::backup::{self, BackupFormat, BackupStream};
 use crate::auth::{Caller, Opener};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
-use crate::member::corruption_check::hash;
+use crate::member::corruption_check::{HASH_OF_IDS, hash};
 use crate::member::trouble;
 
 #[async_trait]
@@ -95,12 +96,14 @@ impl Maintenance for Api {
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         // The store frees memory by itself. The disk is freed by the next snapshot, for which only
         // a full disk cannot wait. Deleted values could stay in their files for ever.
-        let raft = self.0.raft.clone();
+        let raft = &self.0.raft;
         if !raft.metrics().has_disk_room() {
             raft.compact_log();
         }
         if self.0.config.has_incremental_snapshots {
-            tokio::spawn(crate::member::incremental_snapshots::erase_deleted_values(raft));
+            tokio::spawn(crate::member::incremental_snapshots::erase_deleted_values(
+                std::sync::Arc::clone(&self.0),
+            ));
         }
         // The answer of etcd has no header.
         Ok(Response::new(pb::DefragmentResponse { header: None }))
@@ -110,7 +113,7 @@ impl Maintenance for Api {
         &self,
         _: Request<pb::HashRequest>,
     ) -> Result<Response<pb::HashResponse>, Status> {
-        let KeysHash { hash, revision, .. } = hash(&self.0, 0).await?;
+        let KeysHash { hash, revision, .. } = hash(&self.0, 0, Large::Bytes).await?;
         Ok(Response::new(pb::HashResponse { header: self.0.header(revision), hash }))
     }
 
@@ -118,13 +121,19 @@ impl Maintenance for Api {
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
-        let hashed = hash(&self.0, request.into_inner().revision).await?;
-        Ok(Response::new(pb::HashKvResponse {
+        let is_of_ids = request.metadata().contains_key(HASH_OF_IDS);
+        let large = if is_of_ids { Large::Ids } else { Large::Bytes };
+        let hashed = hash(&self.0, request.into_inner().revision, large).await?;
+        let mut response = Response::new(pb::HashKvResponse {
             header: self.0.header(self.0.store.revision()),
             hash: hashed.hash,
             compact_revision: hashed.compacted,
             hash_revision: hashed.revision,
-        }))
+        });
+        if is_of_ids {
+            response.metadata_mut().insert(HASH_OF_IDS, MetadataValue::from_static("true"));
+        }
+        Ok(response)
     }
 
     async fn snapshot(

@@ -34,7 +34,7 @@ impl Api {
         let bytes_max = member.config.message_bytes_max();
         let requests = Streaming::new_request(Requests, body, None, Some(bytes_max));
         let streamed = Streamed::new(&member, "/etcdserverpb.Watch/Watch");
-        let (responses, answer) = Responses::open(Arc::clone(&member), streamed);
+        let (responses, answer) = Responses::open(Arc::clone(&member), origin.clone(), streamed);
         let stream = WatchStream { member, opener, origin, refused, responses, needs_leader };
         tokio::spawn(stream.serve(requests));
         answer

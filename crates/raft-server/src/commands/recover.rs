@@ -442,6 +442,7 @@ fn compare_and_act(
         let now = clock::unix_seconds();
         let plan = Plan { from: &from, to: &to, term: found.term, now, compared };
         let made = missing(&to);
+        let _progress = super::progress::Progress::of("recover");
         let done = act(&mut source, &plan)?;
         give(owner, &to, &made);
         Some(done)

@@ -7,27 +7,32 @@
 //! * The new cluster is another one than the old, whatever the flags: half of its id is made from
 //!   the file. No member of the old one can join it, nor one that was not restored.
 //! * Nothing is written into a directory that is not empty. Until the whole file was verified and
-//!   decoded, the directory has only a marker, which keeps a member from serving an interrupted
-//!   restore. Everything is durable before the result is printed.
+//!   decoded, the directory has only files of values and a marker, which keeps a member from
+//!   serving an interrupted restore. Everything is durable before the result is printed.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use raft_backup::{Backup, Fault, HASH_BYTES, Hash, verify};
 use raft_etcd::{DatabaseError, MemberError, check_path};
+use raft_kv::Values;
 use raft_runtime::{
     ClusterId, FileStorage, SnapshotError, StartError, StateMachine as _, StorageError, bootstrap,
 };
 use sha2::{Digest as _, Sha256};
 
 use self::etcd::TakenOver;
+use self::files::Files;
 pub use self::point::Point;
 use crate::commands::data_dir::{keep_etcd_out, link_log};
 use crate::commands::huge_pages::Loading;
 use crate::commands::owner::{Owner, missing};
+use crate::commands::progress::Progress;
 use crate::commands::serve::raft_config;
 use crate::config::go_flags::{Flag, Kind, Parsed};
 use crate::config::ids::{self, MemberId};
@@ -38,6 +43,7 @@ use crate::member::state_machine::Machine;
 
 pub mod drill;
 mod etcd;
+mod files;
 mod point;
 mod replay;
 
@@ -54,7 +60,7 @@ Creates the data directory of a member of a new cluster with the keys of a backu
 'raftctl snapshot save' or 'etcdctl snapshot save', from raftd or from etcd 3.4 to 3.7. Run it for
 every member, with the same file, --initial-cluster and --initial-cluster-token; then start each
 member with the flags it was restored with. Other flags of 'raftd' and ETCD_ variables are
-accepted too.
+accepted too; with --incremental-snapshots, the large values need not fit into memory.
 
 URL is the --backup-url of a cluster, of which 'raftctl backup list URL' shows what can be restored.
 The default is the newest state.
@@ -248,6 +254,7 @@ pub fn run(options: &RestoreOptions) -> ExitCode {
     for warning in &options.config.warnings {
         _ = writeln!(io::stderr(), "raftd restore: warning: {warning}");
     }
+    let _progress = Progress::of("restore");
     let failure = match restore(options) {
         Ok(restored) => {
             // If stdout is closed, the exit status still reports the result.
@@ -355,6 +362,9 @@ pub enum RestoreError {
         /// The error of the operating system.
         error: io::Error,
     },
+    /// The files of values cannot be written or read.
+    #[error("{0}")]
+    Values(#[from] SnapshotError),
     /// The data directory cannot be written.
     #[error("{0}")]
     Storage(StorageError),
@@ -538,11 +548,24 @@ fn read_marked(options: &RestoreOptions) -> Result<Source, RestoreError> {
         .and_then(|()| marker::write(directory, RESTORING, true))
         .and_then(|()| made.iter().try_for_each(|made| File::open(made.join(".."))?.sync_all()))
         .map_err(|error| RestoreError::Directory { directory: directory.clone(), error })?;
-    let source = read(options).and_then(|source| {
+    let snapshots = directory.join(SNAPSHOTS);
+    // An interrupted restore may have left values.
+    _ = fs::remove_dir_all(&snapshots);
+    let files = options.config.has_incremental_snapshots.then(|| Files::of_member(&snapshots));
+    let read =
+        files.transpose().map_err(Into::into).and_then(|files| read(options, files.as_ref()));
+    let source = read.and_then(|source| {
+        if let Some(values) = source.machine.store.values() {
+            values.write()?;
+            source.machine.gives_blobs.store(true, Ordering::Relaxed);
+        }
         let by = options.bump_revision;
         let is_bumped = by == 0 || source.machine.store.bump_revision(by).is_some();
         is_bumped.then_some(source).ok_or(RestoreError::Revision)
     });
+    if source.is_err() {
+        _ = fs::remove_dir_all(&snapshots);
+    }
     if source.is_err() && !was_marked {
         // The refusal is the error to report.
         _ = marker::write(directory, RESTORING, false)
@@ -552,39 +575,41 @@ fn read_marked(options: &RestoreOptions) -> Result<Source, RestoreError> {
 }
 
 /// Verifies and reads all of the backup.
-fn read(options: &RestoreOptions) -> Result<Source, RestoreError> {
+fn read(options: &RestoreOptions, files: Option<&Files>) -> Result<Source, RestoreError> {
     if let Some(point) = &options.point {
-        return point.restore();
+        return point.restore(files);
     }
+    let values = files.map(|files| &files.values);
     let taken_over = if options.is_etcd_data_dir {
-        etcd::read_member(options)?
+        etcd::read_member(options, values)?
     } else {
         let file = &options.file;
         check_path(file).map_err(|error| RestoreError::Etcd { file: file.clone(), error })?;
-        match read_backup(file) {
+        match read_backup(file, values) {
             // A database whose first page is damaged does not begin like one.
             Err(RestoreError::Fault { fault: Fault::Foreign { .. }, .. }) => {
-                etcd::read_snapshot(options)?
+                etcd::read_snapshot(options, values)?
             }
             read => return read,
         }
     };
     let TakenOver { store, hash, notes } = taken_over;
-    let hash = hash.unwrap_or_else(|| Sha256::digest(store.digest().to_le_bytes()).into());
-    let machine = Machine::default();
+    let machine = Machine::keeping(values);
     machine.store.replace(store);
+    let digest = || machine.store.read_digest().map(|it| Sha256::digest(it.to_le_bytes()).into());
+    let hash = hash.map_or_else(digest, Ok).map_err(SnapshotError::from)?;
     Ok(Source { machine, origin: "etcd".to_owned(), hash, notes })
 }
 
 /// Verifies a whole backup of raftd and makes a state machine of it that knows no member.
-fn read_backup(path: &Path) -> Result<Source, RestoreError> {
+fn read_backup(path: &Path, values: Option<&Arc<Values>>) -> Result<Source, RestoreError> {
     let file = || path.to_path_buf();
     let fault = |fault| RestoreError::Fault { file: file(), fault };
     let open = || File::open(path).map_err(|error| RestoreError::Open { file: file(), error });
     // The checksum is verified before the content is decoded.
     verify(open()?).map_err(fault)?;
     let mut backup = Backup::open(open()?).map_err(fault)?;
-    let mut machine = Machine::default();
+    let mut machine = Machine::keeping(values);
     let restored = machine.restore(&mut backup);
     restored.map_err(|error| RestoreError::State { file: file(), error })?;
     // The state machine may stop before the last byte, but the hash needs all of them.
@@ -600,7 +625,7 @@ fn read_backup(path: &Path) -> Result<Source, RestoreError> {
 }
 
 /// Refuses a directory in which there is anything but what a file system puts there itself, and
-/// the marker of an interrupted restore.
+/// what an interrupted restore leaves before it has read the backup.
 fn check_empty(directory: &Path) -> Result<(), RestoreError> {
     let failed = |error| RestoreError::Directory { directory: directory.into(), error };
     let entries = match fs::read_dir(directory) {
@@ -610,13 +635,25 @@ fn check_empty(directory: &Path) -> Result<(), RestoreError> {
     };
     for entry in entries {
         let found = entry.map_err(failed)?.file_name();
-        if found != "lost+found" && found != RESTORING {
+        let is_left = found == RESTORING || found == SNAPSHOTS && has_only_values(directory);
+        if found != "lost+found" && !is_left {
             let (directory, found) = (directory.into(), found.into());
             return Err(RestoreError::NotEmpty { directory, found });
         }
     }
     Ok(())
 }
+
+/// Whether a restore was interrupted, and the directory of snapshots has nothing but its values.
+fn has_only_values(directory: &Path) -> bool {
+    let is_of_values = |file: io::Result<fs::DirEntry>| {
+        file.is_ok_and(|file| file.file_name().to_string_lossy().contains(".blobs"))
+    };
+    directory.join(RESTORING).exists()
+        && fs::read_dir(directory.join(SNAPSHOTS)).is_ok_and(|mut files| files.all(is_of_values))
+}
+
+const SNAPSHOTS: &str = "snapshots";
 
 #[cfg(test)]
 mod samples;

@@ -27,6 +27,7 @@ use self::storage::may_bootstrap;
 use crate::api::backup::BACKUPS_MAX;
 use crate::auth::{Passwords, Tokens, Users};
 use crate::commands::huge_pages::Loading;
+use crate::commands::progress::Progress;
 use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
 use crate::frontend::accept::{ClientListener, DRAIN_TIME_MAX, accept};
 use crate::frontend::handshake::{ClientPort, Scope};
@@ -47,6 +48,7 @@ use crate::member::self_join::{Doorkeeper, ask_until_led};
 use crate::member::start::Starter;
 use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::survey::Process;
+use crate::member::values::{self, ValueFiles};
 use crate::member::writes::OVERLAP_VERSION;
 use crate::member::{Member, transport, trouble};
 use crate::store::auto_compaction::{compact_periodically, compact_to_fit};
@@ -111,7 +113,9 @@ async fn run_node(
         ClusterState::Auto | ClusterState::Existing => raft.with_founding(Founding::OnRequest),
     };
     let loading = Loading::begin();
+    let progress = Progress::begin(|text| tracing::info!("loading the store: {text}"));
     let (member, host) = start_node(config, storage, (identity, raft), backups, process)?;
+    drop(progress);
     store_name(&member.config);
     tokio::spawn(loading.until_replayed(member.raft.clone()));
     let mut acceptors = accept_clients(&member, keyring.as_ref(), files_max).await?;
@@ -212,6 +216,10 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(announce_when_ready(Arc::clone(member)));
     background.spawn(tick_leases(Arc::clone(member)));
     background.spawn(incremental_snapshots::follow(Arc::clone(member)));
+    if let Some(stored) = member.store.values() {
+        background.spawn(values::write(Arc::clone(member), Arc::clone(stored)));
+        background.spawn(values::mend(Arc::clone(member), Arc::clone(stored)));
+    }
     let (raft, store) = (member.raft.clone(), member.store.clone());
     background.spawn(compact_periodically(raft, store, member.config.retention));
     let own = Arc::clone(member);
@@ -294,19 +302,16 @@ fn log_start(config: &Config, identity: MemberIdentity) {
     }
 }
 
-fn machine_for(config: &Config, backups: Option<&Backups>) -> Machine {
+fn machine_for(config: &Config, backups: Option<&Backups>, files: &ValueFiles) -> Machine {
     let metrics = if config.has_extensive_metrics { Metrics::extensive() } else { Metrics::new() };
-    let machine = Machine {
+    Machine {
         tokens: Tokens::new(config.users.token_ttl),
         metrics: Arc::new(metrics),
         tail: backups.map(|backups| backups.tail.clone()),
         audits: !config.audit_prefixes.is_empty(),
+        value_files: config.value_memory.map(|it| (it.cache_bytes, Arc::clone(&files.writer))),
         ..Machine::default()
-    };
-    if config.has_incremental_snapshots {
-        machine.store.take_incremental_snapshots();
     }
-    machine
 }
 
 /// Recovers the node and connects to its peers.
@@ -317,18 +322,15 @@ fn start_node(
     continuous_backups: Option<Arc<Backups>>,
     process: Arc<Process>,
 ) -> Result<(Arc<Member>, Host), ServeError> {
-    let machine = machine_for(&config, continuous_backups.as_deref());
+    let value_files = ValueFiles::default();
+    let machine = machine_for(&config, continuous_backups.as_deref(), &value_files);
     let (tokens, metrics) = (machine.tokens.clone(), Arc::clone(&machine.metrics));
     let doorkeeper = Doorkeeper::default();
     let (store, announced) = (machine.store.clone(), machine.announced.clone());
     let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
     let (handover, gives_blobs) = (machine.handover.clone(), Arc::clone(&machine.gives_blobs));
-    let transport = transport::transport(
-        &config,
-        announced.clone(),
-        Arc::clone(&doorkeeper),
-        Arc::clone(&process),
-    );
+    let shared = (Arc::clone(&doorkeeper), Arc::clone(&process));
+    let transport = transport::transport(&config, announced.clone(), shared.0, shared.1);
     let host = Raft::builder(raft)
         .storage(storage)
         .state_machine(machine)
@@ -356,7 +358,8 @@ fn start_node(
         tokens,
         passwords: Passwords::new(config.users.bcrypt_cost),
     };
-    let quota = Quota::new(store.clone(), config.quota, Arc::clone(&metrics));
+    let quota = Quota::new(store.clone(), config.quota, Arc::clone(&metrics))
+        .with_index_limit(config.value_memory.and_then(|it| it.index_bytes_max));
     let member = Arc::new(Member {
         raft,
         log,
@@ -380,10 +383,12 @@ fn start_node(
         backup_peers: Peers::default(),
         decisions: Decisions::default(),
         gives_blobs,
+        value_files,
         process,
         stopping: watch::Sender::new(false),
     });
     doorkeeper.get_or_init(|| Arc::downgrade(&member));
+    member.store.values().inspect(|it| it.ask(values::peers::of(Arc::downgrade(&member))));
     incremental_snapshots::choose_format(&member, None);
     Ok((member, host))
 }
@@ -431,7 +436,7 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
 }
 
 /// Raises the limit of open files to the hard limit, as programs in Go do, and returns it.
-fn raise_limit() -> u64 {
+pub(super) fn raise_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     // If it cannot be raised, the old limit holds.

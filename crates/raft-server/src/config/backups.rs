@@ -16,6 +16,8 @@ pub struct BackupConfig {
     pub location: Location,
     /// The time between two full backups. Default 1 h.
     pub interval: Duration,
+    /// Whether that is the default of a member with `--incremental-snapshots`.
+    pub grows_interval: bool,
     /// The time between two files with commands. Default 3 s.
     pub log_interval: Duration,
     /// Which backups are kept. Default three days, and at most 100 full backups.
@@ -24,7 +26,18 @@ pub struct BackupConfig {
     pub recipients: Recipients,
 }
 
+/// The default interval is meant for stores up to this size.
+const INTERVAL_BYTES: u64 = 2 << 30;
+
 impl BackupConfig {
+    /// The time between two full backups of a store of this size. A longer one keeps the retained
+    /// backups of a large store at the size of those of a small one.
+    pub(crate) fn interval_for(&self, store_bytes: u64) -> Duration {
+        let times =
+            if self.grows_interval { (store_bytes / INTERVAL_BYTES).clamp(1, 24) } else { 1 };
+        self.interval * u32::try_from(times).unwrap_or(1)
+    }
+
     /// Prepares the access to the store, without a request to it.
     pub(crate) fn open(&self) -> std::io::Result<Archive> {
         Ok(Archive::new(self.location.open()?, self.recipients.clone()))
@@ -51,7 +64,9 @@ pub(super) fn backups(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Option
         age: time(parsed, "backup-retention-age", Duration::from_hours(72)).unwrap_or_default(),
     };
     let (location, recipients) = (location.ok()?, recipients.ok()?);
-    Some(BackupConfig { location, interval, log_interval, retention, recipients })
+    let grows_interval =
+        parsed.is_on("incremental-snapshots") && parsed.text("backup-interval").is_none();
+    Some(BackupConfig { location, interval, grows_interval, log_interval, retention, recipients })
 }
 
 /// Reads a time for which zero has no meaning.

@@ -69,6 +69,7 @@ fn derived(name: &str, config: &Config) -> Option<String> {
         "snapshot-catchup-entries" => config.snapshot_catchup_entries.to_string(),
         "snapshot-send-rate" if config.snapshot_send_rate? == 0 => NO_LIMIT.to_owned(),
         "snapshot-send-rate" => config.snapshot_send_rate?.to_string(),
+        "value-cache-bytes" => config.value_memory?.cache_bytes.to_string(),
         "sync-mode" => config.sync_mode.name().to_owned(),
         "auto-compaction-retention" => {
             let kept = match config.retention {

@@ -41,10 +41,9 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
     );
     let ports = ports(&mut parsed, &data_dir, &addresses, &initial_cluster);
     warnings.extend(tls::warnings(&ports, &addresses.listen_peer));
-    let token = parsed.text("initial-cluster-token").unwrap_or(super::ids::DEFAULT_TOKEN);
-    let initial_cluster_token = token.to_owned();
-    let preferred_leaders =
-        preferred_leaders(&mut parsed, &initial_cluster, &initial_cluster_token);
+    let token =
+        parsed.text("initial-cluster-token").unwrap_or(super::ids::DEFAULT_TOKEN).to_owned();
+    let preferred_leaders = preferred_leaders(&mut parsed, &initial_cluster, &token);
     let (heartbeat_interval, election_timeout) = timing(&mut parsed);
     let (log_outputs, log_level) = (log_outputs(&mut parsed), log_level(&mut parsed));
 
@@ -59,7 +58,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         initial_advertise_peer_urls: addresses.advertise_peer,
         ports,
         initial_cluster,
-        initial_cluster_token,
+        initial_cluster_token: token,
         initial_cluster_state: state,
         discovery,
         healing: healing(&mut parsed, state, warnings),
@@ -76,6 +75,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Result<Co
         snapshot_send_rate: snapshot_send_rate(&mut parsed),
         snapshot_compression: snapshot_compression(&mut parsed),
         has_incremental_snapshots: has_incremental_snapshots(&mut parsed),
+        value_memory: super::memory::value_memory(&mut parsed),
         max_request_bytes: max_request_bytes(&mut parsed, warnings),
         max_txn_ops: parsed.number(flag("max-txn-ops"), 128, (1, TXN_OPS_MAX)),
         clients: clients(&mut parsed, warnings),

@@ -85,6 +85,7 @@ impl Backups {
         facts.applied = member.raft.applied_index().get();
         facts.history = jobs::history_of(member);
         facts.state_bytes = member.store.bytes();
+        keeper.set_interval(self.config.interval_for(facts.state_bytes));
         facts.peers = member.backup_peers.facts(member);
         facts.alarms = member.backup_peers.1.load(Ordering::Relaxed);
         let (name, system, cluster) =

@@ -4,24 +4,32 @@
 //!   compares its own data with that of the others and decides only about itself, so the alarm is
 //!   raised by the member whose data is wrong.
 //! * Members that do not answer, or are a little behind, count for neither side.
+//! * A member with values in files asks for a hash of their ids, which takes no read. Version 0.2
+//!   answers with the hash of the values, and does not confirm the request.
 //! * A member with the alarm serves no data and no backup, does not lead and is not ready. It keeps
 //!   the alarm, also over a restart, until it is disarmed or the data directory is replaced.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::HeaderValue;
 use raft_api::etcdserverpb::HashKvRequest;
 use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use raft_api::tonic::metadata::MetadataValue;
 use raft_api::tonic::{Request, Status};
-use raft_kv::KeysHash;
+use raft_kv::{KeysHash, Large};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::auth::TOKEN;
 use crate::member::Member;
 use crate::member::peer_client::connect;
-use crate::store::protobuf;
+use crate::store::protobuf::unanswered;
 use crate::store::turns::Work;
+
+/// The metadata of a request for a hash of ids, and of its answer.
+pub(crate) const HASH_OF_IDS: &str = "raftd-hash-of-ids";
 
 impl Member {
     /// Raises or disarms the alarm of this member.
@@ -57,24 +65,37 @@ pub(crate) async fn compare_data(member: Arc<Member>) {
     }
 }
 
-/// Compares the data once. Returns `false` if too few members answered for a result.
-async fn compare(member: &Arc<Member>) -> bool {
-    let Ok(own) = hash(member, 0).await else { return false };
+/// The hash of this member, and those of the same kind that the others give, by their ids.
+async fn collect(member: &Member) -> Option<(KeysHash, Vec<(u64, Option<u32>)>)> {
+    let large = if member.store.values().is_some() { Large::Ids } else { Large::Bytes };
+    let mut own = hash(member, 0, large).await.ok()?;
     let token = match member.users.token_of_root().await {
         Ok(token) => token,
         Err(error) => {
             tracing::warn!(%error, "cannot compare the data of the members");
-            return false;
+            return None;
         }
     };
     let membership = member.raft.metrics().status().membership;
-    let others = membership.members().keys().filter(|node| **node != member.raft.id());
-    let mut hashes = Vec::new();
-    for other in others {
-        let response =
-            timeout(HASH_TIME_MAX, hash_of(member, other.get(), own, token.clone())).await;
-        hashes.push((other.get(), response.ok().flatten()));
+    let ask_all = async |own, large| {
+        let mut answers = Vec::new();
+        for other in membership.members().keys().filter(|node| **node != member.raft.id()) {
+            let answer = hash_of(member, other.get(), (own, large), token.clone());
+            answers.push((other.get(), timeout(HASH_TIME_MAX, answer).await.ok().flatten()));
+        }
+        answers
+    };
+    let mut answers = ask_all(own, large).await;
+    if answers.iter().any(|(_, answer)| answer.is_some_and(|(_, kind)| kind != large)) {
+        let of_values = hash(member, 0, Large::Bytes).await.ok()?;
+        (own, answers) = (of_values, ask_all(of_values, Large::Bytes).await);
     }
+    Some((own, answers.iter().map(|(id, answer)| (*id, answer.map(|it| it.0))).collect()))
+}
+
+/// Compares the data once. Returns `false` if too few members answered for a result.
+async fn compare(member: &Arc<Member>) -> bool {
+    let Some((own, hashes)) = collect(member).await else { return false };
     let votes: Vec<Option<u32>> = hashes.iter().map(|(_, hash)| *hash).collect();
     let is_other = |hash: &Option<u32>| hash.is_some_and(|hash| hash != own.hash);
     let different = hashes.iter().filter(|(_, hash)| is_other(hash));
@@ -125,11 +146,23 @@ async fn compare(member: &Arc<Member>) -> bool {
 
 /// Hashes the keys and their history up to a revision, on a thread for blocking work; 0 is the
 /// newest one.
-pub(crate) async fn hash(member: &Member, revision: i64) -> Result<KeysHash, Status> {
-    let (began, store) = (Instant::now(), member.store.clone());
-    let hashed = member.turns.run(None, Work::Hash, move |_| Ok(store.hash(revision))).await;
-    member.metrics.hash_seconds.observe_duration(began.elapsed());
-    hashed?.map_err(|error| protobuf::refused(&error))
+pub(crate) async fn hash(member: &Member, revision: i64, large: Large) -> Result<KeysHash, Status> {
+    let (began, store, done) = (Instant::now(), member.store.clone(), Arc::new(AtomicU64::new(0)));
+    let counted = Arc::clone(&done);
+    let mut hashing = pin!(member.turns.run(None, Work::Hash, move |stop: &AtomicBool| {
+        let stops = || {
+            counted.store(counted.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+            stop.load(Ordering::Relaxed)
+        };
+        store.read_hash(revision, large, &stops).map_err(unanswered)
+    }));
+    loop {
+        if let Ok(hashed) = timeout(PROGRESS_INTERVAL, &mut hashing).await {
+            member.metrics.hash_seconds.observe_duration(began.elapsed());
+            return hashed;
+        }
+        tracing::info!(versions = done.load(Ordering::Relaxed), "hashing the store");
+    }
 }
 
 /// Asks another member for its hash at the revision of `own`. Returns `None` if it has not reached
@@ -137,22 +170,26 @@ pub(crate) async fn hash(member: &Member, revision: i64) -> Result<KeysHash, Sta
 async fn hash_of(
     member: &Member,
     id: u64,
-    own: KeysHash,
+    (own, large): (KeysHash, Large),
     token: Option<HeaderValue>,
-) -> Option<u32> {
+) -> Option<(u32, Large)> {
     for url in member.announced.get(id)?.client_urls {
         let Ok(channel) = connect(url, &member.config.ports.others).await else { continue };
         let mut request = Request::new(HashKvRequest { revision: own.revision });
         if let Some(token) = token.clone() {
             request.metadata_mut().as_mut().insert(TOKEN, token);
         }
+        if large == Large::Ids {
+            request.metadata_mut().insert(HASH_OF_IDS, MetadataValue::from_static("true"));
+        }
         let Ok(answer) = MaintenanceClient::new(channel).hash_kv(request).await else { continue };
+        let is_confirmed = large == Large::Ids && answer.metadata().contains_key(HASH_OF_IDS);
         let answer = answer.into_inner();
         let is_itself = answer
             .header
             .is_some_and(|header| (header.cluster_id, header.member_id) == (member.cluster_id, id));
         if is_itself && answer.compact_revision == own.compacted {
-            return Some(answer.hash);
+            return Some((answer.hash, if is_confirmed { Large::Ids } else { Large::Bytes }));
         }
     }
     None
@@ -197,6 +234,8 @@ fn compare_hashes(own: u32, others: &[Option<u32>]) -> HashComparison {
 /// The limit of attempts for the comparison after the start.
 const START_ATTEMPTS_MAX: usize = 10;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The time limit for the hash of another member, which takes long for a large store.
 const HASH_TIME_MAX: Duration = Duration::from_secs(30);

@@ -1,6 +1,7 @@
 //! Copies the state of the node and of the store into the metrics, for each scrape.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use raft_api::etcdserverpb::AlarmType;
 use raft_runtime::{Membership, NetStats, NodeId, RoleName, SnapshotStats, Status, StorageStats};
@@ -23,6 +24,7 @@ impl Member {
         self.refresh_snapshots(&measured.snapshots());
         self.refresh_network(&network);
         self.refresh_store();
+        self.refresh_values();
         metrics.show_features(self.config.checks);
         let report = self.continuous_backups.as_ref().map(|backups| backups.report(self));
         let lag = report.as_ref().map(|it| it.lag).or_else(|| self.backup_peers.lag());
@@ -61,6 +63,26 @@ impl Member {
         set_signed(&metrics.current_revision, store.revision);
         metrics.auth_revision.set_count(self.store.auth().revision());
         set_signed(&metrics.compact_revision, store.compacted_revision);
+    }
+
+    fn refresh_values(&self) {
+        let (metrics, memory) = (&self.metrics, self.config.value_memory);
+        metrics.index_bytes.set_count(self.quota.index_bytes());
+        metrics.index_bytes_max.set(-1.0);
+        memory
+            .and_then(|it| it.index_bytes_max)
+            .inspect(|it| metrics.index_bytes_max.set_count(*it));
+        let Some((values, memory)) = self.store.values().zip(memory) else { return };
+        let stats = values.stats();
+        metrics.stored_value_bytes.set_count(self.store.stored().bytes);
+        metrics.cached_bytes.set_count(stats.cached_bytes);
+        metrics.cached_bytes_max.set_count(memory.cache_bytes);
+        metrics.unwritten_bytes.set_count(stats.unwritten_bytes);
+        metrics.cache_hits.raise_to(stats.hits);
+        metrics.value_reads.raise_to(stats.reads);
+        metrics.failed_value_reads.raise_to(stats.failed_reads);
+        metrics.repaired_values.raise_to(stats.repairs);
+        metrics.damaged_values.set_count(self.value_files.damaged.load(Ordering::Relaxed));
     }
 
     /// The series of etcd exist only while an alarm is raised, so an alert cannot distinguish their

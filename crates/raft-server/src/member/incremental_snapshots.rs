@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_runtime::{Consistency, Raft, ReadError};
+use raft_runtime::{Consistency, ReadError};
 use tokio::time::{Instant, sleep};
 
 use self::schedule::{Schedule, Seen};
 use crate::member::Member;
 use crate::member::cluster_flag::ClusterFlag;
+use crate::member::values::{PAUSE_FACTOR, release, release_compacted};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,6 +24,7 @@ fn see(member: &Member) -> Seen {
         is_incremental: member.gives_blobs.load(Ordering::Relaxed),
         is_catching_up: member.raft.catch_up_progress().is_some(),
         store_bytes: member.store.bytes(),
+        stored_bytes: member.store.stored().bytes,
         named_bytes: stats.newest_blob_bytes,
         file_bytes: stats.blob_file_bytes,
         damaged: stats.damaged,
@@ -39,6 +41,7 @@ pub(crate) fn choose_format(member: &Member, can_all_read: Option<bool>) {
 /// Runs for as long as the member does.
 pub(crate) async fn follow(member: Arc<Member>) {
     let (mut schedule, began) = (Schedule::new(see(&member)), Instant::now());
+    let mut release_at = began;
     loop {
         if member.config.has_incremental_snapshots {
             choose_format(&member, member.raft.can_all_read_blobs().await);
@@ -47,7 +50,12 @@ pub(crate) async fn follow(member: Arc<Member>) {
         for line in schedule.news(seen) {
             tracing::info!("{line}");
         }
-        if schedule.is_due(began.elapsed(), seen) {
+        let (is_due, now) = (schedule.is_due(began.elapsed(), seen), Instant::now());
+        if is_due || now >= release_at {
+            release_compacted(&member).await;
+            release_at = now + now.elapsed() * PAUSE_FACTOR;
+        }
+        if is_due {
             // A snapshot needs an entry after the last one. This one clears a flag that is never
             // set.
             let nothing = ClusterFlag::Downgrade { version: String::new() };
@@ -63,8 +71,8 @@ pub(crate) async fn follow(member: Arc<Member>) {
 
 /// The work of `defrag`. It waits for a quorum, because a member that is behind would keep the
 /// values of a compaction that it has not applied.
-pub(crate) async fn erase_deleted_values(raft: Raft) {
-    let mut has_warned = false;
+pub(crate) async fn erase_deleted_values(member: Arc<Member>) {
+    let (raft, mut has_warned) = (&member.raft, false);
     while let Err(error) = raft.barrier(Consistency::Linearizable).await {
         if error == ReadError::Stopped {
             return;
@@ -74,6 +82,7 @@ pub(crate) async fn erase_deleted_values(raft: Raft) {
         }
         sleep(CHECK_INTERVAL).await;
     }
+    release(member.store.clone()).await;
     match raft.purge_blobs().await {
         Ok(()) => tracing::info!("the deleted blobs are erased"),
         Err(error) => tracing::warn!(%error, "defrag has not erased everything; repeat it"),

@@ -30,6 +30,7 @@ use super::cluster_flag::ClusterFlag;
 use super::join::{Found, ids_at, must_be_free, other_addresses, probe_all};
 use super::state_machine::announcement;
 use super::transport::member_addresses;
+use super::values::peers;
 use crate::config::ids::MemberId;
 use crate::config::{ClusterState, Config, Url};
 use crate::store::proposer::{partly_applied, write_refused};
@@ -221,12 +222,16 @@ pub(super) const NOT_RUNNING: &str = "a member is starting or stopping";
 /// The member that answers requests. The transport needs its handler before the member exists.
 pub(crate) type Doorkeeper = Arc<OnceLock<Weak<Member>>>;
 
-/// Answers the request of a new member.
+/// Answers the request of a new member, or of one with damaged values.
 pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
     let refused = |refusal| Answer { refusal, ..Answer::default() };
     let Some(member) = doorkeeper.get().and_then(Weak::upgrade) else {
         return refused(NOT_RUNNING.to_owned()).encode_to_vec().into();
     };
+    if let Some(wanted) = peers::Request::decode(&*request).ok().filter(|it| !it.pieces.is_empty())
+    {
+        return peers::answer(&member, wanted).await;
+    }
     let answer = match Request::decode(request) {
         Ok(request) => member.admit(&request).await.unwrap_or_else(refused),
         Err(error) => refused(format!("the request is malformed: {error}")),

@@ -12,17 +12,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::RwLock;
 use raft_api::etcdserverpb::Member;
 use raft_api::prost::{self, Message};
 use raft_archive::Tail;
-use raft_kv::{Action, Answer, LeaseChange, Proposal, Response, SharedBytes, SharedStore};
-use raft_runtime::application::SnapshotPart;
+use raft_kv::{Action, Answer, LeaseChange, Proposal, Response, SharedBytes, SharedStore, Values};
+use raft_runtime::application::{BlobStore, SnapshotPart};
 use raft_runtime::{
     Awaited, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
+use tokio::sync::Notify;
 
 use crate::auth::{TOKEN_COMMAND as TOKEN, Tokens};
 use crate::clock;
@@ -211,6 +213,9 @@ pub struct Machine {
     pub(crate) tail_revision: i64,
     /// Whether a snapshot passes on the blobs of the store (`incremental_snapshots.rs`).
     pub(crate) gives_blobs: Arc<AtomicBool>,
+    /// Set in a member that keeps large values in the files of its node (`values.rs`): the size of
+    /// its cache, and what wakes the task that writes them.
+    pub(crate) value_files: Option<(u64, Arc<Notify>)>,
 }
 
 impl Default for Machine {
@@ -229,11 +234,51 @@ impl Default for Machine {
             tail: None,
             tail_revision: 1,
             gives_blobs: Arc::default(),
+            value_files: None,
         }
     }
 }
 
 impl Machine {
+    /// A state machine without a node, with its large values there.
+    pub(crate) fn keeping(values: Option<&Arc<Values>>) -> Self {
+        let machine = Self::default();
+        values.inspect(|values| machine.store.keep_values_in(Arc::clone(values)));
+        machine
+    }
+
+    /// A source with as many bytes as a backup has, which reads no file.
+    pub(crate) fn blank_snapshot(&self) -> Box<dyn SnapshotSource> {
+        self.snapshot_with(self.store.blank_snapshot())
+    }
+
+    fn snapshot_with(&self, store: Box<dyn SnapshotSource>) -> Box<dyn SnapshotSource> {
+        let kept = self.tail.as_ref().and_then(Tail::snapshot).map(|tail| Kept { tail });
+        let mut announced = kept.map(|it| it.encode_length_delimited_to_vec()).unwrap_or_default();
+        announced.extend(self.announced.encode());
+        let mut head = BytesMut::with_capacity(8 + announced.len());
+        let mirror = self.mirror.encode();
+        head.put_u64_le(announced.len() as u64 | if mirror.is_some() { HAS_MIRROR } else { 0 });
+        head.put_slice(&announced);
+        if let Some(mirror) = mirror {
+            head.put_u64_le(mirror.len() as u64);
+            head.put_slice(&mirror);
+        }
+        let (head, gives_blobs) = (Some(head.freeze()), self.gives_blobs.load(Ordering::Relaxed));
+        Box::new(MachineSnapshot { head, store, gives_blobs })
+    }
+
+    /// Waits until the values of the next command fit into memory. A member waits for a full disk
+    /// here as it does for its log; `values.rs` reports that.
+    #[expect(clippy::disallowed_methods, reason = "no event tells that a disk has room")]
+    fn make_room(&self) -> Result<(), FatalError> {
+        while let Some(Err(error)) = self.store.values().map(|values| values.make_room()) {
+            self.value_files.as_ref().ok_or(error)?;
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        Ok(())
+    }
+
     /// Drops what belongs to the cluster of a backup: its members, its mirror, the time of leases.
     pub(crate) fn for_new_cluster(mut self) -> Self {
         self.tail = None;
@@ -254,6 +299,11 @@ impl Machine {
     /// Passes a command that was just applied to watches and backups.
     fn publish(&mut self, id: EntryId, command: &[u8], is_idle: bool) {
         self.watchers.wake();
+        if let Some((_, writer)) = &self.value_files
+            && self.store.values().is_some_and(|values| values.is_due())
+        {
+            writer.notify_one();
+        }
         if let Some(tail) = &self.tail {
             let push = if is_idle { Tail::push_idle } else { Tail::push };
             self.tail_revision = self.store.revision();
@@ -269,6 +319,7 @@ impl Machine {
         command: &[u8],
         awaited: Option<Awaited>,
     ) -> Result<Bytes, FatalError> {
+        self.make_room()?;
         let before = SharedStore::is_compaction(command).then(|| {
             // Watches that are up to date get their events before the history is compacted.
             self.watchers.catch_up();
@@ -361,6 +412,7 @@ impl StateMachine for Machine {
                 applied.map_err(|error| FatalError::new(format!("token in entry {id}: {error}")))
             }
             Some((&MIRROR, body)) => {
+                self.make_room()?;
                 let answer = self.mirror.apply(body, &self.store);
                 self.publish(id, command, false);
                 Ok(answer)
@@ -393,19 +445,7 @@ impl StateMachine for Machine {
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
-        let kept = self.tail.as_ref().and_then(Tail::snapshot).map(|tail| Kept { tail });
-        let mut announced = kept.map(|it| it.encode_length_delimited_to_vec()).unwrap_or_default();
-        announced.extend(self.announced.encode());
-        let mut head = BytesMut::with_capacity(8 + announced.len());
-        let mirror = self.mirror.encode();
-        head.put_u64_le(announced.len() as u64 | if mirror.is_some() { HAS_MIRROR } else { 0 });
-        head.put_slice(&announced);
-        if let Some(mirror) = mirror {
-            head.put_u64_le(mirror.len() as u64);
-            head.put_slice(&mirror);
-        }
-        let (head, gives_blobs) = (Some(head.freeze()), self.gives_blobs.load(Ordering::Relaxed));
-        Ok(Box::new(MachineSnapshot { head, store: self.store.snapshot()?, gives_blobs }))
+        Ok(self.snapshot_with(self.store.snapshot()?))
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
@@ -424,7 +464,13 @@ impl StateMachine for Machine {
     }
 
     fn digest(&self) -> Option<u64> {
-        Some(self.store.digest())
+        StateMachine::digest(&self.store)
+    }
+
+    fn take_blob_store(&mut self, blobs: Box<dyn BlobStore>) -> bool {
+        let Some((cache_bytes, _)) = self.value_files else { return false };
+        self.store.keep_values_in(Arc::new(Values::new(blobs, cache_bytes)));
+        true
     }
 }
 

@@ -20,7 +20,8 @@ use crate::member::Member;
 impl Member {
     /// The messages of all troubles that this member knows of.
     pub(crate) fn trouble_messages(&self) -> Vec<String> {
-        self.raft.troubles().iter().map(|it| self.message(it)).chain(self.stall()).collect()
+        let of_node = self.raft.troubles().into_iter().map(|it| self.message(&it));
+        of_node.chain(self.stall()).chain(self.value_files.troubles()).collect()
     }
 
     /// Why no write commits although there is a leader, if that is so. Reads do not show it,

@@ -159,6 +159,13 @@ pub(crate) fn must_be_affordable(cost: &Cost<'_>) -> Result<(), Status> {
              limit is {TXN_KEYS_MAX}; split it, or narrow its ranges"
         )));
     }
+    if cost.ordered > ORDERED_KEYS_MAX {
+        return Err(Status::invalid_argument(format!(
+            "etcdserver: the transaction would test {} values from files with less or greater, and \
+             the limit is {ORDERED_KEYS_MAX}; narrow its compares",
+            cost.ordered
+        )));
+    }
     if bytes > KEPT_BYTES_MAX && cost.uncertain > 1 {
         return Err(Status::invalid_argument(format!(
             "etcdserver: the puts with ignore_value would store {bytes} bytes, and the limit of a \
@@ -170,12 +177,17 @@ pub(crate) fn must_be_affordable(cost: &Cost<'_>) -> Result<(), Status> {
 
 fn weight(cost: &Cost<'_>, len: u64) -> u32 {
     let bytes = len + cost.kept_bytes;
-    let keys = cost.applied + cost.read.min(LISTED_KEYS) + cost.uncertain * UNCERTAIN_KEYS;
+    let keys = cost.applied
+        + cost.read.min(LISTED_KEYS)
+        + (cost.uncertain + cost.ordered) * UNCERTAIN_KEYS;
     weight_of(keys + bytes / BYTES_PER_KEY)
 }
 
 /// The keys that a transaction may visit beside its largest range: some tenths of a second.
 const TXN_KEYS_MAX: u64 = 2_000_000;
+
+/// The keys whose values a transaction may order, because all members may have to read each.
+const ORDERED_KEYS_MAX: u64 = 4096;
 
 /// The bytes of the values that a transaction may keep.
 const KEPT_BYTES_MAX: u64 = 32 << 20;

@@ -52,10 +52,9 @@ pub(crate) async fn compact_to_fit(
     limit: &Quota,
     decisions: &Decisions,
 ) {
-    let Some(quota) = limit.bytes_max() else { return };
-    let share = |percent: u64| quota / 100 * percent;
     let mut futile_at = None;
-    loop {
+    while let Some(quota) = limit.bytes_max() {
+        let share = |percent: u64| quota / 100 * percent;
         // A store that is far from its quota lets an idle member sleep longer.
         sleep(if store.bytes() < share(50) { FIT_STEP * 5 } else { FIT_STEP }).await;
         // Other members refuse writes too, and the leader does not learn of that.

@@ -11,7 +11,7 @@ use raft_api::tonic::Status;
 use raft_kv::{
     Access, AuthError, Compare, CompareResult, CompareTarget, DeleteRangeRequest, Event, EventKind,
     KeyValue, Permission, PutRequest, RangeRequest, RequestError, RequestOp, ResponseOp, SortOrder,
-    SortTarget, TxnRequest, TxnResponse,
+    SortTarget, TxnRequest, TxnResponse, Unanswered, ValueError,
 };
 
 /// A put, borrowed from the message.
@@ -269,6 +269,22 @@ pub fn refused(error: &RequestError) -> Status {
         }
     };
     known.into()
+}
+
+/// Converts the reason why a reader gets no answer.
+pub(crate) fn unanswered(error: Unanswered) -> Status {
+    match error {
+        Unanswered::Refused(error) => refused(&error),
+        Unanswered::Unreadable(error) => unreadable(&error),
+        Unanswered::TooMuchToSort { .. } | Unanswered::TooManyKeys => {
+            Status::resource_exhausted(format!("etcdserver: {error}"))
+        }
+    }
+}
+
+/// After `Unavailable`, etcd's clients try another member.
+pub(crate) fn unreadable(error: &ValueError) -> Status {
+    Status::unavailable(format!("etcdserver: {error}; use another member"))
 }
 
 /// Converts an error about permissions, users or roles to etcd's code and text.

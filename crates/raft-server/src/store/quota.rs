@@ -4,6 +4,7 @@
 //!   is accepted, even if the alarm was not disarmed. The alarm is for clients that list alarms,
 //!   and is cleared a minute after the last refusal.
 //! * Writes are refused before they are proposed, so a refused write was certainly not applied.
+//! * With values in files, a second limit keeps the rest, the *index*, within the memory.
 //! * The memory of compacted revisions is freed in small steps, also while nothing is written.
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_api::EtcdError;
+use raft_api::tonic::Status;
 use raft_kv::{Command, PutRequest, RequestOp, SharedStore, TxnRequest};
 use raft_runtime::Raft;
 use tokio::task::spawn_blocking;
@@ -25,6 +27,7 @@ use crate::telemetry::usage::largest_prefixes;
 pub struct Quota {
     store: SharedStore,
     bytes_max: Option<u64>,
+    index_bytes_max: Option<u64>,
     /// The cost of the writes of this member that are not applied yet.
     pending: AtomicU64,
     alarm: Mutex<Alarm>,
@@ -85,12 +88,31 @@ fn cost_of_txn(txn: &TxnRequest<'_>) -> u64 {
 impl Quota {
     /// Creates the limit of a store in bytes; `None` for no limit.
     pub fn new(store: SharedStore, bytes_max: Option<u64>, metrics: Arc<Metrics>) -> Self {
-        Self { store, bytes_max, pending: AtomicU64::new(0), alarm: Mutex::default(), metrics }
+        let (index_bytes_max, pending, alarm) = Default::default();
+        Self { store, bytes_max, index_bytes_max, pending, alarm, metrics }
     }
 
-    /// The limit in bytes; `None` if there is none.
-    pub(crate) const fn bytes_max(&self) -> Option<u64> {
-        self.bytes_max
+    pub(crate) fn with_index_limit(self, index_bytes_max: Option<u64>) -> Self {
+        Self { index_bytes_max, ..self }
+    }
+
+    /// The size of the store at which it reaches a limit, if its values stay as large as they are.
+    pub(crate) fn bytes_max(&self) -> Option<u64> {
+        let [bytes, index] =
+            [self.store.bytes(), self.index_bytes()].map(|it| u128::from(it.max(1)));
+        let scaled = |max| u64::try_from(u128::from(max) * bytes / index).unwrap_or(u64::MAX);
+        self.index_bytes_max.map(scaled).into_iter().chain(self.bytes_max).min()
+    }
+
+    /// The memory of all but the large values.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        let stored = self.store.stored();
+        self.store.bytes().saturating_sub(stored.bytes) + stored.blobs * BLOB_BYTES
+    }
+
+    /// The limit of the index, if that is reached.
+    fn full_index(&self) -> Option<u64> {
+        self.index_bytes_max.filter(|max| self.index_bytes() >= *max)
     }
 
     /// Whether the last refused write, or even the smallest one, would exceed the quota.
@@ -101,18 +123,30 @@ impl Quota {
     /// Whether a write of this cost would exceed the quota by itself.
     pub(crate) fn lacks(&self, cost: u64) -> bool {
         self.bytes_max.is_some_and(|max| self.store.bytes() + cost > max)
+            || self.full_index().is_some()
     }
 
     /// Reserves quota for a write, or refuses it. Pending writes are counted, so that concurrent
     /// ones cannot exceed the quota together.
-    pub(crate) fn reserve(&self, cost: u64) -> Result<QuotaPermit<'_>, EtcdError> {
+    pub(crate) fn reserve(&self, cost: u64) -> Result<QuotaPermit<'_>, Status> {
         let pending = self.pending.fetch_add(cost, Ordering::Relaxed) + cost;
         let permit = QuotaPermit { pending: &self.pending, cost };
-        if cost == 0 || self.bytes_max.is_none_or(|max| self.store.bytes() + pending <= max) {
+        let fits = self.bytes_max.is_none_or(|max| self.store.bytes() + pending <= max);
+        let full_index = self.full_index();
+        if cost == 0 || fits && full_index.is_none() {
             return Ok(permit);
         }
         *self.alarm.lock() = Alarm { refused: Some((Instant::now(), cost)), is_disarmed: false };
-        Err(EtcdError::NoSpace)
+        Err(full_index.map_or_else(
+            || EtcdError::NoSpace.into(),
+            |max| {
+                Status::resource_exhausted(format!(
+                    "{}: keys, versions and small values have reached their limit of {max} bytes \
+                     of memory; {INDEX_REMEDY}",
+                    EtcdError::NoSpace.text()
+                ))
+            },
+        ))
     }
 
     /// Whether the alarm is listed.
@@ -156,7 +190,12 @@ impl Quota {
             let is_full = self.is_full();
             if is_full != was_full {
                 let (bytes, quota) = (self.store.bytes(), self.bytes_max);
-                if is_full {
+                if let Some(limit) = self.full_index() {
+                    tracing::error!(
+                        limit,
+                        "the index fills its memory, so writes are refused; {INDEX_REMEDY}"
+                    );
+                } else if is_full {
                     let store = self.store.clone();
                     let largest = spawn_blocking(move || largest_prefixes(&store)).await.ok();
                     tracing::error!(
@@ -182,6 +221,11 @@ fn millis(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
+const INDEX_REMEDY: &str = "delete keys and compact the history, or give the members more memory \
+                            or a smaller --value-cache-bytes";
+
+/// What a blob takes in memory: its id, its place in the files, and the lists of three snapshots.
+const BLOB_BYTES: u64 = 220;
 /// What a put costs beside its key and value, as in etcd.
 const PUT_OVERHEAD_BYTES: u64 = 256;
 /// What a lease costs, as the store counts it.

@@ -27,6 +27,10 @@ pub(crate) enum Work {
     Scan,
     /// A hash of the whole store.
     Hash,
+    /// Reads of values from files.
+    Load,
+    /// A read that compares or sorts by values from files.
+    Order,
     /// The renewal of a lease.
     Renewal,
     /// A write of this weight.
@@ -40,6 +44,8 @@ pub(crate) struct Turns {
     heavy_reads: Arc<Semaphore>,
     scans: Arc<Semaphore>,
     hashes: Arc<Semaphore>,
+    loads: Arc<Semaphore>,
+    orders: Arc<Semaphore>,
     renewals: Arc<Semaphore>,
     light_writes: Arc<Semaphore>,
     heavy_writes: Arc<Semaphore>,
@@ -68,6 +74,8 @@ impl Turns {
             heavy_reads: queue(threads),
             scans: queue(threads),
             hashes: queue(1),
+            loads: queue(threads * LOADS_PER_THREAD),
+            orders: queue(threads.min(2)),
             renewals: queue(threads * RENEWALS_PER_THREAD),
             light_writes: queue(WEIGHT_MAX as usize),
             heavy_writes: queue(WEIGHT_MAX as usize),
@@ -104,6 +112,8 @@ impl Turns {
             Work::Read(..=LIGHT_KEYS_MAX) => (&self.light_reads, 1),
             Work::Read(_) => (&self.heavy_reads, 1),
             Work::Scan => (&self.scans, 1),
+            Work::Load => (&self.loads, 1),
+            Work::Order => (&self.orders, 1),
             Work::Renewal => (&self.renewals, 1),
             Work::Hash => (&self.hashes, 1),
             Work::Write(weight @ ..=LIGHT_WEIGHT_MAX) => (&self.light_writes, weight),
@@ -159,6 +169,9 @@ pub(crate) fn weight_of(keys: u64) -> u32 {
 
 /// A read up to this many keys, some ten milliseconds, does not wait behind longer ones.
 const LIGHT_KEYS_MAX: u64 = 200_000;
+
+/// These threads wait for the disk, which works on many reads at once.
+const LOADS_PER_THREAD: usize = 8;
 
 /// Enough renewals for full batches in the log, and few enough to take only milliseconds.
 const RENEWALS_PER_THREAD: usize = 1024;

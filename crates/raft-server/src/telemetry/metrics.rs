@@ -154,6 +154,30 @@ families! {
         "Age of the oldest write that a restore from --backup-url could not bring back.";
     backup_overdue: Gauge = Gauge::new(), "raftd_backup_full_overdue_seconds",
         "For how long a full backup has been due.";
+    stored_value_bytes: Gauge = Gauge::new(), "raftd_value_stored_bytes",
+        "The part of the database size that is in files instead of in memory.";
+    index_bytes: Gauge = Gauge::new(), "raftd_index_bytes",
+        "Memory of keys, versions and the values that are not in files.";
+    index_bytes_max: Gauge = Gauge::new(), "raftd_index_max_bytes",
+        "The limit for that at which writes are refused, -1 if there is none.";
+    cached_bytes: Gauge = Gauge::new(), "raftd_value_cache_bytes",
+        "Memory of the cache of values.";
+    cached_bytes_max: Gauge = Gauge::new(), "raftd_value_cache_max_bytes",
+        "The size of that cache.";
+    unwritten_bytes: Gauge = Gauge::new(), "raftd_value_unwritten_bytes",
+        "Memory of new values that wait for their files.";
+    cache_hits: Counter = Counter::new(), "raftd_value_cache_hits_total",
+        "Large values that requests have found in memory.";
+    value_reads: Counter = Counter::new(), "raftd_value_reads_total",
+        "Values that were read from files.";
+    failed_value_reads: Counter = Counter::new(), "raftd_value_read_failures_total",
+        "Reads of values from files that have failed.";
+    scrubbed_bytes: Counter = Counter::new(), "raftd_value_scrubbed_bytes_total",
+        "Bytes of files of values that were read to find damage.";
+    repaired_values: Counter = Counter::new(), "raftd_value_repairs_total",
+        "Damaged values for which a good copy was found.";
+    damaged_values: Gauge = Gauge::new(), "raftd_value_damaged",
+        "Damaged values for which no good copy was found.";
     backup_failures: Counter = Counter::new(), "raftd_backup_failures_total",
         "Calls of the store of backups that failed, and faults that were found in it.";
     backup_gaps: Counter = Counter::new(), "raftd_backup_gaps_total",

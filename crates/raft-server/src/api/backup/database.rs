@@ -1,7 +1,7 @@
 //! A backup as a database of etcd: what `etcdutl snapshot restore` and `raftd restore` read.
 //!
 //! The file is written while it is sent. Its first page says how long it is, so the frozen store is
-//! read twice.
+//! read twice. Only the second pass reads values from files.
 //!
 //! * Leases get their whole time again when the backup is restored, as with etcd.
 //! * Members, the cluster and the version of raftd are for information only: a restored cluster has
@@ -15,7 +15,7 @@ use raft_api::authpb;
 use raft_api::etcdserverpb as pb;
 use raft_api::prost::Message as _;
 use raft_etcd::{DatabaseWriter, Layout, Lease, RAFTD_CLUSTER, RAFTD_VERSION, RecordKey, bucket};
-use raft_kv::{EventKind, Export, ROOT};
+use raft_kv::{Event, EventKind, Export, ROOT};
 use raft_runtime::{ClusterId, EntryId, SnapshotError};
 use ring::digest::{Context, SHA256};
 use serde_json::json;
@@ -46,7 +46,7 @@ pub(super) fn send(
     sender: &Sender,
     runtime: &Handle,
 ) -> Result<u64, Ended> {
-    let layout = write(backup, Counted(sender), Layout::default())?;
+    let layout = write(backup, Counted(sender), None)?;
     let mut pieces = Pieces {
         header,
         sender,
@@ -55,7 +55,7 @@ pub(super) fn send(
         buffer: Vec::with_capacity(PIECE_BYTES),
         hasher: Context::new(&SHA256),
     };
-    write(backup, &mut pieces, layout)?;
+    write(backup, &mut pieces, Some(layout))?;
     let hash = pieces.hasher.clone().finish().as_ref().to_vec();
     let bytes = layout.bytes() + hash.len() as u64;
     pieces.send(hash)?;
@@ -67,7 +67,7 @@ pub(crate) fn save(store: Export, mut file: &File) -> io::Result<()> {
     let backup =
         Backup { store, applied: EntryId::ZERO, cluster: ClusterId::new(0), members: Vec::new() };
     let mut out = BufWriter::with_capacity(PIECE_BYTES, file);
-    write(&backup, &mut out, write(&backup, io::sink(), Layout::default())?)?;
+    write(&backup, &mut out, Some(write(&backup, io::sink(), None)?))?;
     out.rewind()?;
     let (mut hasher, mut piece) = (Context::new(&SHA256), vec![0; PIECE_BYTES]);
     while let len @ 1.. = file.read(&mut piece)? {
@@ -151,15 +151,16 @@ impl Write for Pieces<'_> {
     }
 }
 
-/// Writes a database of etcd; buckets are in the order of their names.
-fn write(backup: &Backup, output: impl Write, layout: Layout) -> io::Result<Layout> {
+/// Writes a database of etcd; buckets are in the order of their names. Without a layout it
+/// only computes that.
+fn write(backup: &Backup, output: impl Write, layout: Option<Layout>) -> io::Result<Layout> {
     let Backup { store, applied, cluster, members } = backup;
-    let mut writer = DatabaseWriter::new(output, layout)?;
+    let mut writer = DatabaseWriter::new(output, layout.unwrap_or_default())?;
     writer.bucket(bucket::ALARM)?;
     write_auth(store, &mut writer)?;
     writer.bucket(bucket::CLUSTER)?;
     writer.bucket(bucket::KEY)?;
-    write_keys(store, &mut writer)?;
+    write_keys(store, &mut writer, layout.is_none())?;
     writer.bucket(bucket::LEASE)?;
     for (id, ttl) in store.leases() {
         let lease = Lease { id: *id, ttl: *ttl, remaining_ttl: 0 };
@@ -204,9 +205,13 @@ fn json(member: &pb::Member) -> String {
     json.to_string()
 }
 
-fn write_keys(export: &Export, writer: &mut DatabaseWriter<impl Write>) -> io::Result<()> {
-    let (mut last, mut key, mut value) = (0, Vec::new(), Vec::new());
-    export.each_change(|sub, mut event| {
+fn write_keys(
+    export: &Export,
+    writer: &mut DatabaseWriter<impl Write>,
+    is_blank: bool,
+) -> io::Result<()> {
+    let (mut last, mut key, mut value, mut zeros) = (0, Vec::new(), Vec::new(), Vec::new());
+    let mut put = |sub, mut event: Event, bytes: &[u8]| {
         last = event.kv.mod_revision;
         let is_deletion = event.kind == EventKind::Delete;
         if is_deletion {
@@ -216,9 +221,20 @@ fn write_keys(export: &Export, writer: &mut DatabaseWriter<impl Write>) -> io::R
         key.clear();
         value.clear();
         RecordKey { main: last, sub, is_deletion }.encode_to(&mut key);
-        put_key_value(&event.kv, &mut value);
+        put_key_value(&event.kv, bytes, &mut value);
         writer.put_slices(&key, &value)
-    })?;
+    };
+    if is_blank {
+        export.each_change(|sub, event| {
+            let len = event.kv.value.len();
+            zeros.resize(len.max(zeros.len()), 0);
+            put(sub, event, &zeros[..len])
+        })?;
+    } else {
+        export.read_each_change(|sub, event, bytes| {
+            put(sub, event, bytes.map_err(io::Error::other)?)
+        })?;
+    }
     let revision = export.revision();
     if last < revision && revision > 1 {
         // An empty record keeps a revision that has no change, as after --bump-revision.

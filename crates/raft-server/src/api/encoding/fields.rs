@@ -5,28 +5,53 @@
 
 use std::collections::VecDeque;
 use std::mem;
+use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use raft_api::mvccpb;
 use raft_api::prost::{Message, encode_length_delimiter, length_delimiter_len};
 use raft_api::tonic::Status;
-use raft_kv::{Event, EventKind, KeyValue, SharedBytes};
+use raft_kv::{Event, EventKind, KeyValue, Purpose, SharedBytes, StoredBlob, ValueError};
+
+use crate::api::memory_budget::Reservation;
 
 /// A longer response leaves in pieces of about this size.
 pub(crate) const PIECE_BYTES: usize = 16 << 10;
 
+/// Once a value has to be read from a file, so much is encoded ahead and read with it.
+const READ_BYTES: usize = 256 << 10;
+
 /// Encoded bytes that are not sent yet. A long key or value is copied only piece by piece.
 #[derive(Clone, Default)]
 pub(crate) struct Output {
-    /// The bytes up to the end of the last long key or value.
-    shared: VecDeque<Bytes>,
+    /// The bytes up to the end of the last long key or value, and their number.
+    shared: VecDeque<Shared>,
+    shared_len: usize,
     /// The bytes after it.
     own: Vec<u8>,
+    /// Whether a stored value is known not to be in memory.
+    has_miss: bool,
+    /// Whether the values must not replace others in the cache.
+    pub(crate) is_list: bool,
+    /// The memory of what was read from files, until it is taken.
+    pub(super) held: Option<Arc<Reservation>>,
+}
+
+#[derive(Clone)]
+enum Shared {
+    Bytes(Bytes),
+    /// A blob from this offset on. A slow client holds none of its bytes.
+    Stored(StoredBlob, usize),
 }
 
 impl Output {
-    pub(crate) fn len(&self) -> usize {
-        self.shared.iter().map(Bytes::len).sum::<usize>() + self.own.len()
+    pub(crate) const fn len(&self) -> usize {
+        self.shared_len + self.own.len()
+    }
+
+    /// Whether it is better to encode more before the next piece, to read several values at once.
+    pub(crate) const fn reads_ahead(&self) -> bool {
+        self.has_miss && self.len() < READ_BYTES
     }
 
     pub(crate) fn reserve(&mut self, bytes: usize) {
@@ -38,22 +63,81 @@ impl Output {
         !self.shared.is_empty()
     }
 
-    /// Takes the next piece, which shares nothing with the store.
-    pub(crate) fn take(&mut self) -> Bytes {
+    /// Takes the next piece, which shares nothing with the store. Returns `None` if files have to
+    /// be [read](Self::read) first.
+    pub(crate) fn take(&mut self) -> Option<Bytes> {
         if self.shared.is_empty() {
-            return mem::take(&mut self.own).into();
+            return Some(mem::take(&mut self.own).into());
         }
-        let mut piece = Vec::with_capacity(PIECE_BYTES);
-        while let Some(first) = self.shared.front_mut() {
-            let len = first.len().min(PIECE_BYTES - piece.len());
-            piece.extend_from_slice(&first[..len]);
-            first.advance(len);
-            if !first.is_empty() {
+        let mut piece = Vec::with_capacity(self.len().min(PIECE_BYTES));
+        while let Some(first) = self.shared.front_mut().filter(|_| !self.has_miss) {
+            let mut copy = |bytes: &[u8]| {
+                let len = bytes.len().min(PIECE_BYTES - piece.len());
+                piece.extend_from_slice(&bytes[..len]);
+                self.shared_len -= len;
+                (len, len == bytes.len())
+            };
+            let is_taken = match first {
+                Shared::Bytes(bytes) => {
+                    let (len, is_all) = copy(bytes);
+                    bytes.advance(len);
+                    is_all
+                }
+                Shared::Stored(blob, offset) => {
+                    let found = blob.find(Purpose::Pass).map(|bytes| copy(&bytes[*offset..]));
+                    let (len, is_all) = found.unwrap_or_default();
+                    (*offset, self.has_miss) = (*offset + len, found.is_none());
+                    is_all
+                }
+            };
+            if !is_taken {
                 break;
             }
             self.shared.pop_front();
         }
-        piece.into()
+        if self.shared.is_empty() {
+            self.held = None;
+            if piece.len() + self.own.len() <= PIECE_BYTES {
+                piece.append(&mut self.own);
+            }
+        }
+        (!piece.is_empty()).then(|| piece.into())
+    }
+
+    /// Looks for the stored values again, and returns whether one is still not in memory.
+    pub(super) fn has_miss(&mut self) -> bool {
+        let has_miss = self.blobs().any(|blob| blob.find(Purpose::Pass).is_none());
+        self.has_miss = has_miss;
+        has_miss
+    }
+
+    /// Gets the bytes of all stored values. It waits for the disk.
+    pub(super) fn read(&mut self) -> Result<(), ValueError> {
+        let purpose = self.purpose();
+        StoredBlob::read_soon(self.blobs());
+        for part in &mut self.shared {
+            if let Shared::Stored(blob, offset) = part {
+                *part = Shared::Bytes(blob.read(purpose)?.slice(*offset..));
+            }
+        }
+        self.has_miss = false;
+        Ok(())
+    }
+
+    fn blobs(&self) -> impl Iterator<Item = &StoredBlob> {
+        self.shared.iter().filter_map(|part| match part {
+            Shared::Bytes(_) => None,
+            Shared::Stored(blob, _) => Some(blob),
+        })
+    }
+
+    const fn purpose(&self) -> Purpose {
+        if self.is_list { Purpose::List } else { Purpose::Get }
+    }
+
+    fn share(&mut self, part: Shared, len: usize) {
+        self.shared_len += self.own.len() + len;
+        self.shared.extend([Shared::Bytes(mem::take(&mut self.own).into()), part]);
     }
 
     /// Writes the prefix of a message.
@@ -104,22 +188,32 @@ impl Output {
         if !bytes.is_empty() {
             self.begin(field, bytes.len());
         }
-        if bytes.len() <= PIECE_BYTES {
-            self.own.extend_from_slice(bytes);
-        } else {
-            self.shared.extend([mem::take(&mut self.own).into(), bytes.clone().into()]);
+        match bytes.blobs() {
+            Some(blobs) => blobs.for_each(|blob| self.blob(blob)),
+            None if bytes.len() <= PIECE_BYTES => self.own.extend_from_slice(bytes),
+            None => self.share(Shared::Bytes(bytes.clone().into()), bytes.len()),
+        }
+    }
+
+    fn blob(&mut self, blob: StoredBlob) {
+        let found = if self.has_miss { None } else { blob.find(self.purpose()) };
+        let len = blob.id().size();
+        self.has_miss = found.is_none();
+        match found {
+            Some(bytes) if len <= PIECE_BYTES => self.own.extend_from_slice(&bytes),
+            Some(_) | None => self.share(Shared::Stored(blob, 0), len),
         }
     }
 }
 
-/// Writes a key-value pair as a message of its own.
-pub(crate) fn put_key_value(kv: &KeyValue, out: &mut Vec<u8>) {
+/// Writes a key-value pair with the bytes of its value as a message of its own.
+pub(crate) fn put_key_value(kv: &KeyValue, value: &[u8], out: &mut Vec<u8>) {
     put_len(KEY, kv.key.len(), out);
     out.extend_from_slice(&kv.key);
     put(&numbers(kv), out);
-    if !kv.value.is_empty() {
-        put_len(VALUE, kv.value.len(), out);
-        out.extend_from_slice(&kv.value);
+    if !value.is_empty() {
+        put_len(VALUE, value.len(), out);
+        out.extend_from_slice(value);
     }
     put(&lease(kv), out);
 }

@@ -6,7 +6,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::vec;
 
-use bytes::Bytes;
 use raft_api::etcdserverpb as pb;
 use raft_api::prost::Message;
 use raft_api::tonic::Status;
@@ -14,6 +13,7 @@ use raft_kv::{AnswerReader, KeyValue, PutResponse, RangeReader};
 
 use super::fields::{Output, PIECE_BYTES, field_len, key_value_len};
 use super::framing::PREFIX_BYTES;
+use super::reading::Piece;
 use crate::store::protobuf::revision_header;
 
 /// A message with its prefix, piece by piece.
@@ -70,8 +70,10 @@ impl KvMessage {
             output.fields(&head);
             return Ok(Self { parts: parts.into_iter(), output, len: PREFIX_BYTES + len });
         }
-        let len = add(header, answer, &mut parts, stop)
+        let mut pairs = 0;
+        let len = add(header, answer, (&mut parts, &mut pairs), stop)
             .ok_or_else(|| Status::cancelled("context canceled"))?;
+        output.is_list = pairs > GET_PAIRS_MAX;
         output.reserve(PREFIX_BYTES + len.min(PIECE_BYTES));
         output.prefix(len)?;
         Ok(Self { parts: parts.into_iter(), output, len: PREFIX_BYTES + len })
@@ -98,22 +100,16 @@ impl KvMessage {
             |part: &Part| if let Part::Keys(_, keys) = part { keys.list_bytes() } else { 0 };
         self.parts.as_slice().iter().map(bytes).sum()
     }
-
-    /// Converts the whole response to a message of prost.
-    pub(crate) fn decode<T: Message + Default>(self) -> Result<T, Status> {
-        let whole = self.collect::<Vec<Bytes>>().concat();
-        T::decode(&whole[PREFIX_BYTES..]).map_err(|error| Status::internal(error.to_string()))
-    }
 }
 
 impl Iterator for KvMessage {
-    type Item = Bytes;
+    type Item = Piece;
 
-    fn next(&mut self) -> Option<Bytes> {
+    fn next(&mut self) -> Option<Piece> {
         if self.output.len() == 0 && self.parts.len() > 0 {
             self.output.reserve(PIECE_BYTES + PIECE_BYTES / 4);
         }
-        while self.output.len() < PIECE_BYTES
+        while (self.output.len() < PIECE_BYTES || self.output.reads_ahead())
             && let Some(part) = self.parts.as_mut_slice().first_mut()
         {
             match part {
@@ -130,15 +126,23 @@ impl Iterator for KvMessage {
             }
             self.parts.next();
         }
-        (self.output.len() > 0).then(|| self.output.take())
+        let ready = (self.output.len() > 0).then(|| self.output.take())?;
+        Some(ready.map_or_else(
+            || {
+                let unread = std::mem::take(&mut self.output);
+                self.output.is_list = unread.is_list;
+                Piece::Unread(Box::new(unread))
+            },
+            Piece::Ready,
+        ))
     }
 }
 
-/// Adds the parts of an answer, and returns their length.
+/// Adds the parts of an answer and counts its key-value pairs. Returns their length.
 fn add(
     header: Option<pb::ResponseHeader>,
     answer: AnswerReader,
-    parts: &mut Vec<Part>,
+    (parts, pairs): (&mut Vec<Part>, &mut usize),
     stop: &AtomicBool,
 ) -> Option<usize> {
     if stop.load(Ordering::Relaxed) {
@@ -152,7 +156,10 @@ fn add(
     let head = Head { header, number };
     let mut len = head.encoded_len();
     parts.push(Part::Head(head));
-    let mut measure = |kv: &KeyValue| len += field_len(key_value_len(kv));
+    let mut measure = |kv: &KeyValue| {
+        len += field_len(key_value_len(kv));
+        *pairs += 1;
+    };
     match answer {
         AnswerReader::Range(keys) => {
             keys.for_each_left(measure);
@@ -178,7 +185,7 @@ fn add(
                 };
                 let at = parts.len();
                 parts.extend([Part::Begin(RESPONSES, 0), Part::Begin(field, 0)]);
-                let inner = add(revision_header(revision), answer, parts, stop)?;
+                let inner = add(revision_header(revision), answer, (parts, pairs), stop)?;
                 parts[at] = Part::Begin(RESPONSES, field_len(inner));
                 parts[at + 1] = Part::Begin(field, inner);
                 len += field_len(field_len(inner));
@@ -191,6 +198,9 @@ fn add(
 fn counts(more: bool, count: i64) -> pb::RangeResponse {
     pb::RangeResponse { more, count, ..pb::RangeResponse::default() }
 }
+
+/// A response with more pairs is a list, which does not replace the values in the cache.
+const GET_PAIRS_MAX: usize = 8;
 
 // The numbers of the fields in the responses to a range, a put, a deletion and a transaction.
 const KVS: u8 = 2;
@@ -241,7 +251,8 @@ mod tests {
             let message =
                 KvMessage::new(header, ResponseOp::Txn(txn).into(), &AtomicBool::new(false))
                     .unwrap();
-            let (is_short, pieces) = (message.is_short(), message.collect::<Vec<_>>());
+            let (is_short, pieces) = (message.is_short(), message.map(Piece::ready));
+            let pieces: Vec<_> = pieces.map(Option::unwrap).collect();
             assert_eq!(is_short, pieces.len() == 1, "{lens:?}");
             assert!(pieces.iter().all(|piece| piece.len() < PIECE_BYTES * 3 / 2), "{lens:?}");
             assert!(pieces.concat() == framed(&expected), "{lens:?}");

@@ -6,9 +6,7 @@
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raft_api::tonic::Status;
-use raft_kv::RangeReader;
-
-use crate::store::protobuf;
+use raft_kv::{KeyValue, RangeReader};
 
 /// The parts of an answer, each made when it is sent.
 pub struct RangeParts {
@@ -33,22 +31,23 @@ impl RangeParts {
 }
 
 impl Iterator for RangeParts {
-    type Item = Result<pb::RangeStreamResponse, Status>;
+    /// A part without its pairs, and those, whose values may be stored.
+    type Item = (pb::RangeResponse, Vec<KeyValue>);
 
     fn next(&mut self) -> Option<Self::Item> {
         let keys = self.keys.as_mut()?;
-        let (mut part, mut bytes) = (pb::RangeResponse::default(), 0);
+        let (mut part, mut kvs, mut bytes) = (pb::RangeResponse::default(), Vec::new(), 0);
         while bytes < PART_BYTES
             && let Some(kv) = keys.next()
         {
             bytes += KEY_OVERHEAD_BYTES + kv.key.len() + kv.value.len();
-            part.kvs.push(protobuf::key_value(kv));
+            kvs.push(kv);
         }
         if bytes < PART_BYTES {
             (part.header, part.more, part.count) = (self.header, keys.more, keys.count);
             self.keys = None;
         }
-        Some(Ok(pb::RangeStreamResponse { range_response: Some(part) }))
+        Some((part, kvs))
     }
 }
 
@@ -85,9 +84,10 @@ const KEY_OVERHEAD_BYTES: usize = 32;
 #[cfg(test)]
 mod tests {
     use raft_api::tonic::Code;
-    use raft_kv::{KeyValue, RangeResponse};
+    use raft_kv::RangeResponse;
 
     use super::*;
+    use crate::store::protobuf::key_value;
 
     fn parts(values: &[&str]) -> Vec<pb::RangeResponse> {
         let kvs =
@@ -95,7 +95,8 @@ mod tests {
         let range = RangeResponse { revision: 9, kvs: kvs.collect(), more: true, count: 70 };
         let header = pb::ResponseHeader { revision: 9, ..Default::default() };
         let parts = RangeParts::new(Some(header), range.into());
-        parts.map(|part| part.unwrap().range_response.unwrap()).collect()
+        let pairs = |kvs: Vec<_>| kvs.into_iter().map(key_value).collect();
+        parts.map(|(part, kvs)| pb::RangeResponse { kvs: pairs(kvs), ..part }).collect()
     }
 
     /// The last part has the header, also if it is the only one or has no keys.

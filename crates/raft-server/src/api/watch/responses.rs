@@ -16,6 +16,7 @@ use raft_kv::{Event, EventKind, KeyValue, Mark};
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::task::yield_now;
 
+use crate::api::call::Origin;
 use crate::api::encoding::fields::{Output, PIECE_BYTES, event_len, field_len};
 use crate::api::encoding::framing::PREFIX_BYTES;
 use crate::api::encoding::response::of_pieces;
@@ -26,8 +27,10 @@ use crate::store::overtaken::{must_keep_up, overtaken};
 /// The sending side of a stream.
 pub(super) struct Responses {
     member: Arc<Member>,
+    origin: Origin,
     pieces: Sender<Result<Bytes, Status>>,
-    output: Output,
+    /// It has stored values only while a batch is sent, so nothing overtakes their events.
+    pub(super) output: Output,
     /// The moment since which the stream has held the events that it is sending.
     pub(super) since: Mark,
     pub(super) streamed: Streamed,
@@ -86,9 +89,13 @@ pub(super) struct Batch {
 }
 
 impl Responses {
-    pub(super) fn open(member: Arc<Member>, streamed: Streamed) -> (Self, http::Response<Body>) {
+    pub(super) fn open(
+        member: Arc<Member>,
+        origin: Origin,
+        streamed: Streamed,
+    ) -> (Self, http::Response<Body>) {
         let ((pieces, waiting), since) = (channel(PIECES_MAX), member.store.mark());
-        let responses = Self { member, pieces, output: Output::default(), since, streamed };
+        let responses = Self { member, origin, pieces, output: Output::default(), since, streamed };
         (responses, of_pieces(ReceiverStream::new(waiting)))
     }
 
@@ -142,13 +149,15 @@ impl Responses {
             let event = event.borrow();
             if options.wants(event) {
                 self.output.event(event, options.previous(event));
-                self.send_full_pieces().await?;
+                if !self.output.reads_ahead() {
+                    self.send_full_pieces().await?;
+                }
             }
             if passed.is_multiple_of(TURN_EVENTS) {
                 self.pause().await?;
             }
         }
-        Ok(())
+        self.send_full_pieces().await
     }
 
     /// Sends what is written, and then waits until the client has gone. Nothing is lost if this
@@ -156,7 +165,8 @@ impl Responses {
     pub(super) async fn flush_until_closed(&mut self) {
         while self.output.len() > 0 {
             let Ok(place) = self.pieces.reserve().await else { return };
-            place.send(Ok(self.output.take()));
+            let Some(piece) = self.output.take() else { return };
+            place.send(Ok(piece));
         }
         self.pieces.closed().await;
     }
@@ -168,7 +178,7 @@ impl Responses {
             End::Refused(status) => Some(status),
         };
         self.streamed.end(status.as_ref().map_or(Code::Cancelled, Status::code));
-        let (pieces, rest) = (self.pieces.clone(), self.output.take());
+        let (pieces, rest) = (self.pieces.clone(), self.output.take().unwrap_or_default());
         async move {
             let Some(status) = status else { return };
             _ = pieces.send(Ok(rest)).await;
@@ -201,7 +211,13 @@ impl Responses {
                 place = self.pieces.reserve() => place.map_err(|_| End::Gone)?,
                 status = overtaken(store, self.since) => return Err(status.into()),
             };
-            place.send(Ok(self.output.take()));
+            if let Some(piece) = self.output.take() {
+                place.send(Ok(piece));
+            } else {
+                drop(place);
+                let unread = std::mem::take(&mut self.output);
+                self.output = Box::pin(self.origin.read(&self.member, unread)).await?;
+            }
             must_keep_up(store, self.since)?;
         }
         Ok(())

@@ -373,7 +373,9 @@ impl WatchStreamContext {
         if let Some(watch) = self.watches.get_mut(&id) {
             watch.next = watch.next.max(changes.until + 1);
         }
+        self.with.responses.output.is_list = true;
         self.send_events(id, changes.events()).await?;
+        self.with.responses.output.is_list = false;
         drop(changes);
         self.with.responses.pause().await
     }

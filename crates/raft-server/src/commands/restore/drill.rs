@@ -10,9 +10,10 @@ use raft_archive::{Verified, format_time};
 use serde_json::{Value, json};
 
 use super::point::FLAGS;
-use super::{Point, Source};
+use super::{Files, Point, Source};
 use crate::api::backup::database;
 use crate::commands::huge_pages::Loading;
+use crate::commands::progress::Progress;
 use crate::config::ConfigError;
 use crate::config::go_flags::{self, Flag, Kind};
 
@@ -25,6 +26,7 @@ Usage:
   raftd backup export URL FILE [the same options]
 
 Does the work of 'raftctl backup verify' and 'raftctl backup export', whose help tells more.
+Large values go into files without names in TMPDIR, if that has more room than the memory.
 
 Exit status: 0 done, 1 refused, failed or damaged.
 ";
@@ -60,7 +62,8 @@ impl DrillOptions {
     }
 
     fn verify(&self) -> Result<(), String> {
-        let (history, keys, mut state) = self.point.open()?;
+        let files = Files::temporary();
+        let (history, keys, mut state) = self.point.open(files.as_ref())?;
         let Verified { replayed, has_damage, is_chained, compared, .. } =
             history.verify(self.point.target, &keys, &mut state).map_err(|it| it.to_string())?;
         let (at, name) = (replayed.at, history.name());
@@ -107,7 +110,8 @@ impl DrillOptions {
         options.read(true).write(true).create_new(true).mode(0o600);
         // A wrong path shows before the long replay, and an interrupted replay leaves no file.
         options.open(&partial).and_then(|_| fs::remove_file(&partial)).map_err(failed)?;
-        let written = self.point.restore().map_err(|error| error.to_string()).and_then(|source| {
+        let restored = self.point.restore(Files::temporary().as_ref());
+        let written = restored.map_err(|error| error.to_string()).and_then(|source| {
             options
                 .open(&partial)
                 .and_then(|file| database::save(source.machine.store.export(), &file))
@@ -135,7 +139,7 @@ impl DrillOptions {
 
 /// Verifies or exports a point, and returns the exit status.
 pub fn run(options: &DrillOptions) -> ExitCode {
-    let _loading = Loading::begin();
+    let _working = (Loading::begin(), Progress::of("backup"));
     let result = match &options.file {
         Some(file) => options.export(file),
         None => options.verify().map_err(|error| format!("{}: {error}", options.point.location)),

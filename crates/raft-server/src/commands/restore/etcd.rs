@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Seek};
+use std::sync::Arc;
 use std::thread;
 
 use raft_api::etcdserverpb::AlarmType;
@@ -13,7 +14,10 @@ use raft_etcd::{
     Contents, Database, DatabaseError, Gaps, LogError, MemberError, RecordKey, StoppedMember,
     bucket, verify_hash,
 };
-use raft_kv::{AuthChange, AuthStore, Import, Imported, ImportedPut, KvStore, PasswordHash};
+use raft_kv::{
+    AuthChange, AuthStore, Import, Imported, ImportedPut, KvStore, PasswordHash, Values,
+};
+use raft_runtime::SnapshotError;
 
 use super::replay::Replay;
 use super::{RestoreError, RestoreOptions};
@@ -29,17 +33,21 @@ pub(super) struct TakenOver {
 }
 
 /// Reads a snapshot file.
-pub(super) fn read_snapshot(options: &RestoreOptions) -> Result<TakenOver, RestoreError> {
+pub(super) fn read_snapshot(
+    options: &RestoreOptions,
+    values: Option<&Arc<Values>>,
+) -> Result<TakenOver, RestoreError> {
     let path = &options.file;
     let failed = |error| RestoreError::Etcd { file: path.into(), error };
     let open = || File::open(path).map_err(|error| RestoreError::Open { file: path.into(), error });
     // Open the database first: for a file that is none, or is cut off, that error is more useful
     // than a wrong hash.
     let (mut database, hashed) = (Database::open(open()?).map_err(failed)?, open()?);
-    let mut read = || -> Result<_, DatabaseError> {
-        let contents = Contents::read(&mut database)?;
+    let mut read = || -> Result<_, RestoreError> {
+        let contents = Contents::read(&mut database).map_err(failed)?;
         let mut notes = Vec::new();
-        let store = take_over(options, &mut database, &contents, &mut notes)?;
+        let store = take_over(options, (&mut database, &contents), values, &mut notes)
+            .map_err(failed)??;
         // The users of a backup of raftd log in as they did before.
         if contents.raftd_version.is_empty() {
             note_empty_passwords(store.auth(), &mut notes);
@@ -59,12 +67,15 @@ pub(super) fn read_snapshot(options: &RestoreOptions) -> Result<TakenOver, Resto
         }
         Err(error) => return Err(failed(error)),
     };
-    let (store, notes) = taken_over.map_err(failed)?;
+    let (store, notes) = taken_over?;
     Ok(TakenOver { store, hash, notes })
 }
 
 /// Reads the data directory of a stopped member.
-pub(super) fn read_member(options: &RestoreOptions) -> Result<TakenOver, RestoreError> {
+pub(super) fn read_member(
+    options: &RestoreOptions,
+    values: Option<&Arc<Values>>,
+) -> Result<TakenOver, RestoreError> {
     let directory = &options.file;
     let wal_dir = options.etcd_wal_dir.clone().unwrap_or_else(|| directory.join("member/wal"));
     let member = match StoppedMember::open_with_log(directory, &wal_dir) {
@@ -79,9 +90,11 @@ pub(super) fn read_member(options: &RestoreOptions) -> Result<TakenOver, Restore
     let StoppedMember { mut database, contents, entries, uncertain } = member;
     let failed = |error| RestoreError::Etcd { file: directory.join("member/snap/db"), error };
     let mut notes = Vec::new();
-    let store = take_over(options, &mut database, &contents, &mut notes).map_err(failed)?;
+    let store =
+        take_over(options, (&mut database, &contents), values, &mut notes).map_err(failed)??;
     let mut replay = Replay::new(store, &contents.alarms, release);
     for entry in &entries {
+        values.map_or(Ok(()), |values| values.make_room())?;
         replay.apply(entry).map_err(|what| {
             let error = DatabaseError::Unsupported(format!("log entry {}: {what}", entry.index));
             RestoreError::Etcd { file: wal_dir.clone(), error }
@@ -106,15 +119,16 @@ pub(super) fn read_member(options: &RestoreOptions) -> Result<TakenOver, Restore
     Ok(TakenOver { store, hash: None, notes })
 }
 
-/// Makes a store of a database.
+/// Makes a store of a database. The inner error is that of the files of values.
 fn take_over<R: Read + Seek>(
     options: &RestoreOptions,
-    database: &mut Database<R>,
-    contents: &Contents,
+    (database, contents): (&mut Database<R>, &Contents),
+    values: Option<&Arc<Values>>,
     notes: &mut Vec<String>,
-) -> Result<KvStore, DatabaseError> {
+) -> Result<Result<KvStore, SnapshotError>, DatabaseError> {
     let invalid = |bucket, what| DatabaseError::Content { bucket, what };
     let mut import = Import::new();
+    values.inspect(|values| import.keep_values_in(values));
     for lease in &contents.leases {
         let added = import.lease(lease.id, lease.ttl, lease.remaining_ttl);
         added.map_err(|what| invalid(bucket::LEASE, format!("lease {:x}: {what}", lease.id)))?;
@@ -122,6 +136,9 @@ fn take_over<R: Read + Seek>(
     let (mut revision, mut gaps) = (0, Gaps::new(contents));
     let keys = database.bucket(bucket::KEY)?.ok_or(DatabaseError::Foreign)?;
     for entry in database.entries(&keys) {
+        if let Some(Err(error)) = values.map(|values| values.make_room()) {
+            return Ok(Err(error));
+        }
         let (key, value) = entry?;
         let (record, kv) = RecordKey::parse_entry(&key, value)?;
         let mvccpb::KeyValue { key, value, create_revision, version, lease, .. } = kv;
@@ -166,7 +183,7 @@ fn take_over<R: Read + Seek>(
             alarm.member_id
         ));
     }
-    Ok(store)
+    Ok(Ok(store))
 }
 
 /// Users and roles. A part that grants nothing is left out with a note.

@@ -13,7 +13,7 @@ use raft_kv::{Action, LeaseChange, Proposal};
 use raft_runtime::{Awaited, EntryId, StateMachine as _};
 use sha2::{Digest as _, Sha256};
 
-use super::{RestoreError, Source};
+use super::{Files, RestoreError, Source};
 use crate::clock;
 use crate::config::go_flags::{Flag, Kind, Parsed};
 use crate::member::state_machine::Machine;
@@ -79,10 +79,10 @@ impl Point {
     }
 
     /// Replays the backups up to this point.
-    pub(super) fn restore(&self) -> Result<Source, RestoreError> {
+    pub(super) fn restore(&self, files: Option<&Files>) -> Result<Source, RestoreError> {
         let failed =
             |cause: String| RestoreError::Backups { location: self.location.to_string(), cause };
-        let (history, keys, mut state) = self.open().map_err(failed)?;
+        let (history, keys, mut state) = self.open(files).map_err(failed)?;
         let replayed = history.restore(self.target, &keys, &mut state);
         let (replayed, machine) =
             (replayed.map_err(|error| failed(error.to_string()))?, state.machine);
@@ -90,7 +90,8 @@ impl Point {
         let notes = self.notes(&history, &replayed);
         // Members that restore different points get different clusters, and refuse each other.
         let mut hash = Sha256::new_with_prefix(history.name());
-        hash.update([at.revision.to_le_bytes(), machine.store.digest().to_le_bytes()].concat());
+        let digest = machine.store.read_digest().map_err(|error| failed(error.to_string()))?;
+        hash.update([at.revision.to_le_bytes(), digest.to_le_bytes()].concat());
         let origin = format!("{} in the history {}", format_time(at.millis), history.name());
         Ok(Source {
             machine: machine.for_new_cluster(),
@@ -100,9 +101,12 @@ impl Point {
         })
     }
 
-    pub(super) fn open(&self) -> Result<(History, Identities, Replayer), String> {
+    pub(super) fn open<'a>(
+        &self,
+        files: Option<&'a Files>,
+    ) -> Result<(History, Identities, Replayer<'a>), String> {
         let keys = self.identity.as_deref().map(read_keys).transpose()?.unwrap_or_default();
-        let mut state = Replayer { machine: Machine::default(), shown_at: clock::now() };
+        let mut state = Replayer { machine: Machine::default(), files, shown_at: clock::now() };
         Ok((self.history(&mut state)?, keys, state))
     }
 
@@ -119,7 +123,7 @@ impl Point {
 
     /// The history to restore. It is not guessed among several: the newest may be that of an empty
     /// cluster, or of a member that was restored a minute ago.
-    fn history(&self, state: &mut Replayer) -> Result<History, String> {
+    fn history(&self, state: &mut Replayer<'_>) -> Result<History, String> {
         let store = self.location.open().map_err(|error| error.to_string())?;
         let (archive, mut failures) = (Archive::new(store, Recipients::default()), 0);
         let all = loop {
@@ -212,8 +216,9 @@ fn read_keys(path: &Path) -> Result<Identities, String> {
 }
 
 /// The state machine of a member, without a node around it.
-pub(super) struct Replayer {
+pub(super) struct Replayer<'a> {
     machine: Machine,
+    files: Option<&'a Files>,
     shown_at: Instant,
 }
 
@@ -223,7 +228,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const ATTEMPTS: usize = 25;
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-impl Replayer {
+impl Replayer<'_> {
     fn show(shown_at: &mut Instant, text: std::fmt::Arguments<'_>) {
         if shown_at.elapsed() >= PROGRESS_INTERVAL {
             *shown_at = clock::now();
@@ -233,9 +238,9 @@ impl Replayer {
     }
 }
 
-impl Replay for Replayer {
+impl Replay for Replayer<'_> {
     fn load(&mut self, backup: &mut (dyn Read + Send)) -> io::Result<i64> {
-        self.machine = Machine::default();
+        self.machine = Machine::keeping(self.files.map(|files| &files.values));
         let input = Metered { input: backup, bytes: 0, shown_at: &mut self.shown_at };
         let mut backup =
             Backup::open(input).map_err(|fault| io::Error::other(super::describe_fault(&fault)))?;
@@ -251,6 +256,7 @@ impl Replay for Replayer {
             (None, _) => {
                 let applied = self.machine.apply_awaited(EntryId::ZERO, command, Awaited::No);
                 drop(applied.map_err(|it| it.to_string())?);
+                self.files.inspect(|files| files.sweep_if_due(&store));
             }
             (Some(until), Ok(Action::Lease(LeaseChange::Tick { .. }))) => {
                 store.change(|store| store.expire_leases_until(until));

@@ -14,6 +14,7 @@ use raft_api::etcdserverpb::request_op;
 use raft_etcd::{LogEntry, Request};
 use raft_kv::{
     Action, AuthChange, Caller, Command, KvStore, LeaseChange, PasswordHash, Proposal, ROOT,
+    ValueError,
 };
 
 use crate::store::protobuf;
@@ -25,12 +26,14 @@ pub(super) struct Replay {
     alarms: Vec<(u64, i32)>,
     /// Whether a read can refuse its transaction.
     are_reads_checked: bool,
+    /// Why a request could not be applied.
+    failure: Option<ValueError>,
 }
 
 impl Replay {
     pub(super) fn new(store: KvStore, alarms: &[pb::AlarmMember], release: [u32; 2]) -> Self {
         let alarms = alarms.iter().map(|alarm| (alarm.member_id, alarm.alarm)).collect();
-        Self { store, alarms, are_reads_checked: release >= [3, 7] }
+        Self { store, alarms, are_reads_checked: release >= [3, 7], failure: None }
     }
 
     pub(super) fn finish(self) -> KvStore {
@@ -47,7 +50,8 @@ impl Replay {
         let header = request.header.clone().unwrap_or_default();
         let caller = Caller { user: &header.username, auth_revision: header.auth_revision };
         let caller = Some(caller).filter(|caller| !caller.user.is_empty());
-        self.apply_request(entry, caller, request)
+        self.apply_request(entry, caller, request)?;
+        self.failure.take().map_or(Ok(()), |error| Err(error.to_string()))
     }
 
     fn apply_request(
@@ -152,7 +156,7 @@ impl Replay {
 
     /// Applies a request. As in etcd, a refused one changes nothing.
     fn propose(&mut self, caller: Option<Caller<'_>>, action: Action<'_>) {
-        self.store.replay(&Proposal { caller, action });
+        self.failure = self.store.replay(&Proposal { caller, action }).err();
     }
 
     /// Applies a request that needs no permission in etcd.

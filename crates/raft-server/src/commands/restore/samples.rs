@@ -147,7 +147,7 @@ fn a_snapshot_of_etcd_gives_the_answers_of_etcd() {
         let expect = fs::read(sample.path().join("expect.json")).unwrap();
         let expect: Value = serde_json::from_slice(&expect).unwrap();
         let TakenOver { store, notes, .. } =
-            read_snapshot(&options(&sample, "@/snapshot.db").unwrap()).unwrap();
+            read_snapshot(&options(&sample, "@/snapshot.db").unwrap(), None).unwrap();
         check(&store, &expect["from_snapshot"], version);
         assert!(has_password(&store, "carol", "carol-password"), "{version}");
         assert!(notes.len() == 1 && notes[0].contains("had the alarm NOSPACE"), "{notes:?}");
@@ -163,7 +163,7 @@ fn a_stopped_member_of_etcd_gives_the_answers_of_etcd() {
         let expect = fs::read(sample.path().join("expect.json")).unwrap();
         let expect: Value = serde_json::from_slice(&expect).unwrap();
         let TakenOver { store, .. } =
-            read_member(&options(&sample, "--from-etcd-data-dir=@").unwrap()).unwrap();
+            read_member(&options(&sample, "--from-etcd-data-dir=@").unwrap(), None).unwrap();
         check(&store, &expect["from_member"], version);
         assert!(has_password(&store, "carol", "new-password"), "{version}");
     }

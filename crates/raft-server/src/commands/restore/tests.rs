@@ -82,7 +82,7 @@ fn found_in(directory: &TempDir, number: u64) -> (Machine, raft_runtime::Snapsho
     let path = directory.path().join(format!("n{number}"));
     let mut storage = FileStorage::open(path).unwrap();
     let meta = storage.restore(GroupId::ZERO).unwrap().snapshot.unwrap();
-    let manager = std::sync::Arc::new(storage.snapshots().unwrap());
+    let manager = Arc::new(storage.snapshots().unwrap());
     let mut source = manager.open_source(GroupId::ZERO, meta.id).unwrap();
     let mut bytes: Bytes = source.read_all().unwrap().into();
     // Skip the two bytes that the runtime writes before the state.

@@ -8,6 +8,7 @@ use super::ServeError;
 use crate::commands::data_dir;
 use crate::commands::recover::write::fence_of;
 use crate::config::Config;
+use crate::config::memory::Memory;
 use crate::member::join::{MemberIdentity, has_running_peer};
 use crate::member::marker::RESTORING;
 
@@ -26,6 +27,7 @@ pub(super) fn open_storage(config: &Config) -> Result<(FileStorage, Restored), S
     data_dir::keep_private(&config.data_dir);
     let restored = storage.restore(GroupId::ZERO).map_err(failed)?;
     log_recovery(storage.recovery(), &restored);
+    warn_of_values_beyond_memory(config);
     Ok((storage, restored))
 }
 
@@ -64,6 +66,21 @@ pub(super) async fn may_bootstrap(
     }
     tracing::warn!("{error}");
     Ok(false)
+}
+
+/// Without the flag, a start loads all values, and the system may end it without a word.
+fn warn_of_values_beyond_memory(config: &Config) {
+    let files =
+        std::fs::read_dir(config.data_dir.join("snapshots")).into_iter().flatten().flatten();
+    let blobs = files.filter(|file| file.path().extension().is_some_and(|it| it == "blobs"));
+    let bytes: u64 = blobs.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
+    let memory = Memory::of_process().bytes().filter(|memory| bytes > memory / 2);
+    if let Some(memory) = memory.filter(|_| !config.has_incremental_snapshots) {
+        tracing::warn!(
+            "the files of values have {bytes} bytes, and this process may take {memory} bytes of \
+             memory; if they do not fit, start it with --incremental-snapshots again"
+        );
+    }
 }
 
 /// Logs what an operator should know of the data directory.

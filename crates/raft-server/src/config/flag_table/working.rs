@@ -187,7 +187,13 @@ pub static WORKING: &[Row] = &[
         "/srv/backups",
         "Directory or s3://BUCKET/PREFIX for backups; see docs/server/SELF_OPERATION.md.",
     ),
-    time(Group::Backups, "backup-interval", "1h", "1h", "Time between two full backups."),
+    time(
+        Group::Backups,
+        "backup-interval",
+        "1h",
+        "1h",
+        "Time between two full backups; the default grows with a store of values in files.",
+    ),
     time(Group::Backups, "backup-log-interval", "3s", "3s", "Time between two backups of the log."),
     time(
         Group::Backups,
@@ -386,8 +392,15 @@ pub static WORKING: &[Row] = &[
     switch(
         Group::Raft,
         "incremental-snapshots",
-        "Store each value above 1 KiB once, and send a member only those that it lacks. Restart \
-         without it before going back to version 0.2.",
+        "Keep each value above 1 KiB in a file instead of in memory, and send a member only those \
+         that it lacks. Restart without it before going back to version 0.2.",
+    ),
+    works(
+        Group::Raft,
+        "value-cache-bytes",
+        "auto",
+        "536870912",
+        "Memory for the values of those files, in bytes; auto is a quarter of the memory limit.",
     ),
     works(
         Group::Raft,
@@ -429,7 +442,7 @@ pub static WORKING: &[Row] = &[
         "quota-backend-bytes",
         "2147483648",
         "8589934592",
-        "Memory limit for keys, values and their history, in bytes; -1 for no limit.",
+        "Limit for keys, values and their history, in bytes; -1 for no limit.",
     ),
     switch(
         Group::Store,

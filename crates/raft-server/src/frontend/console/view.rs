@@ -58,6 +58,7 @@ pub(super) async fn own_view(member: &Member) -> Result<View, Status> {
             "quota": member.config.quota,
             "is_full": member.quota.is_full(),
         },
+        "values": values(member),
         "is_corrupt": member.corrupt.is_set(),
         "troubles": member.trouble_messages(),
         "decisions": decisions,
@@ -86,6 +87,23 @@ fn decisions(member: &Member, events: &[EventRecord]) -> Vec<Value> {
     });
     let all = of_leader.chain(member.decisions.kept());
     all.map(|(at, text)| json!({ "at": at, "text": text })).collect()
+}
+
+/// Cache, files and scrub, if this member keeps its large values in files.
+fn values(member: &Member) -> Option<Value> {
+    let (stats, memory) = (member.store.values()?.stats(), member.config.value_memory?);
+    Some(json!({
+        "stored": member.store.stored().bytes,
+        "files": member.raft.metrics().snapshots().blob_file_bytes,
+        "cached": stats.cached_bytes,
+        "cache": memory.cache_bytes,
+        "hits": stats.hits,
+        "reads": stats.reads,
+        "index": member.quota.index_bytes(),
+        "index_max": memory.index_bytes_max,
+        "scrubbed": member.metrics.scrubbed_bytes.value(),
+        "repairs": stats.repairs,
+    }))
 }
 
 /// The state of continuous backups, if this member has the flag.

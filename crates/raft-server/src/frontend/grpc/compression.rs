@@ -25,6 +25,7 @@ use tokio::time::timeout;
 
 use crate::api::encoding::framing::{PREFIX_BYTES, message_len};
 use crate::api::encoding::message::KvMessage;
+use crate::api::encoding::reading::Piece;
 use crate::api::encoding::response::of_pieces;
 use crate::api::encoding::{GRPC_ENCODING, GRPC_STATUS};
 use crate::api::memory_budget::Reservation;
@@ -90,15 +91,15 @@ pub(crate) fn decompressed(
     Ok(plain.into())
 }
 
-/// Compresses a response, unless that takes too much memory or time. A message is compressed as a
-/// whole, because its length comes first.
+/// Compresses a response, unless that takes too much memory or time, or reads of files. A message
+/// is compressed as a whole, because its length comes first.
 pub(super) async fn compress(
     member: &Member,
     message: &KvMessage,
     reservation: Arc<Reservation>,
 ) -> Option<Response<Body>> {
     let compressed = if message.is_short() {
-        compressed(message.clone(), |_| Some(()))?
+        compressed(message.clone().map(Piece::ready), |_| Some(()))?
     } else {
         // This reservation ends with a failed attempt.
         let held = reservation.another();
@@ -110,7 +111,7 @@ pub(super) async fn compress(
                 let grow = |bytes| {
                     (held.grow_if_ample(bytes) && !stop.load(Ordering::Relaxed)).then_some(())
                 };
-                Ok(compressed(message, grow).map(|bytes| held.offer(bytes)))
+                Ok(compressed(message.map(Piece::ready), grow).map(|bytes| held.offer(bytes)))
             });
         timeout(COMPRESSION_TIME_MAX, compressing).await.ok()?.ok()??
     };
@@ -167,7 +168,7 @@ impl Packer {
                 break;
             }
             let message = self.begun.split_to(len).freeze();
-            let compressed = compressed(iter::once(message.clone()), |_| Some(()));
+            let compressed = compressed(iter::once(Some(message.clone())), |_| Some(()));
             packed.extend_from_slice(&compressed.unwrap_or(message));
             let held = self.held.take();
             sent = sent.or(held);
@@ -186,15 +187,15 @@ const COMPRESSION_TIME_MAX: Duration = Duration::from_secs(2);
 const STREAMED_BYTES_MAX: usize = 2 << 20;
 
 /// Compresses a message that comes in pieces, the first with its prefix. Returns `None` if `grow`
-/// refuses the memory for it.
+/// refuses the memory for it, or a piece is missing.
 fn compressed(
-    pieces: impl Iterator<Item = Bytes>,
+    pieces: impl Iterator<Item = Option<Bytes>>,
     grow: impl Fn(u64) -> Option<()>,
 ) -> Option<Bytes> {
     let mut gzip = GzEncoder::new(vec![1; PREFIX_BYTES], Compression::default());
     let (mut prefix, mut held) = (PREFIX_BYTES, 0);
     for piece in pieces {
-        gzip.write_all(&piece[mem::take(&mut prefix)..]).ok()?;
+        gzip.write_all(&piece?[mem::take(&mut prefix)..]).ok()?;
         let len = gzip.get_ref().len();
         grow((len - held) as u64)?;
         held = len;
@@ -215,7 +216,7 @@ mod tests {
     fn messages_are_decompressed_up_to_the_limit() {
         let plain = Bytes::from([&[0, 0, 0, 0, 100][..], &[7; 100]].concat());
         let pieces = [plain.slice(..50), plain.slice(50..)];
-        let gzip = compressed(pieces.into_iter(), |_| Some(())).unwrap();
+        let gzip = compressed(pieces.into_iter().map(Some), |_| Some(())).unwrap();
         assert!(gzip[0] == 1 && gzip.len() < plain.len());
         assert_eq!(decompressed(gzip.clone(), true, 100).unwrap(), plain);
         assert_eq!(decompressed(plain.clone(), true, 100).unwrap(), plain);

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::prost::Message;
 use raft_api::tonic::Status;
-use raft_api::tonic::codegen::tokio_stream;
 
 use super::compression::compress;
 use super::deep_txn::{decode_txn, decoded_bytes};
@@ -19,6 +19,7 @@ use crate::api::call::Origin;
 use crate::api::encoding::Reply;
 use crate::api::encoding::framing::{PREFIX_BYTES, message_len, only_message};
 use crate::api::encoding::message::KvMessage;
+use crate::api::encoding::reading::Piece;
 use crate::api::encoding::response::of_pieces;
 use crate::api::kv::{applied_but, is_read_only};
 use crate::api::memory_budget::Reservation;
@@ -70,12 +71,19 @@ impl StoreCall {
         macro_rules! run {
             ($run:ident, $request:ident, $is_read:expr) => {
                 Box::pin(async move {
-                    let message = match call.api.$run(&call.origin, &$request).await {
-                        Ok(message) if call.is_gzip => Box::new(message),
-                        Ok(message) => return call.plain(message, $is_read),
+                    let (first, rest) = match call.api.$run(&call.origin, &$request).await {
+                        Ok(mut message) if message.is_short() && !call.is_gzip => match message
+                            .next()
+                        {
+                            Some(Piece::Ready(all)) => {
+                                return reply(Ok(Reply::Message(all)), &call.method);
+                            }
+                            first @ (Some(Piece::Unread(_)) | None) => (first, Box::new(message)),
+                        },
+                        Ok(message) => (None, Box::new(message)),
                         Err(status) => return reply(Err(status), &call.method),
                     };
-                    Box::pin(call.compressed(message, $is_read)).await
+                    Box::pin(call.send(first, rest, $is_read)).await
                 })
             };
         }
@@ -98,22 +106,31 @@ pub(super) struct Call {
 }
 
 impl Call {
-    fn plain(&self, mut message: KvMessage, is_read: bool) -> Reply {
-        if message.is_short() {
-            return reply(Ok(Reply::Message(message.next().unwrap_or_default())), &self.method);
-        }
-        let pieces = UntilOvertaken::new(message, &self.api.0.store)
-            .map(move |piece| piece.map_err(|end| if is_read { end } else { applied_but(&end) }));
-        reply(Ok(Reply::Http(of_pieces(tokio_stream::iter(pieces)))), &self.method)
-    }
-
-    async fn compressed(&self, message: Box<KvMessage>, is_read: bool) -> Reply {
-        if let Some(reservation) = self.origin.reservation.clone()
-            && let Some(answer) = compress(&self.api.0, &message, reservation).await
+    /// Sends a response that is compressed, long, or in files. It may have given its first piece.
+    async fn send(&self, first: Option<Piece>, rest: Box<KvMessage>, is_read: bool) -> Reply {
+        let member = Arc::clone(&self.api.0);
+        if let Some(reservation) = self.origin.reservation.clone().filter(|_| self.is_gzip)
+            && let Some(answer) = compress(&member, &rest, reservation).await
         {
             return reply(Ok(Reply::Http(answer)), &self.method);
         }
-        self.plain(*message, is_read)
+        let (is_short, origin) = (rest.is_short(), self.origin.clone());
+        let pieces = first.into_iter().chain(*rest);
+        let pieces = if is_short {
+            origin.read_all(member, pieces.map(Ok))
+        } else {
+            let pieces = UntilOvertaken::new(pieces, &member.store);
+            origin.read_all(member, pieces)
+        };
+        let mut pieces = pieces.map_err(move |end| if is_read { end } else { applied_but(&end) });
+        let answer = if is_short {
+            pieces.try_collect::<Vec<_>>().await.map(|all| Reply::Message(all.concat().into()))
+        } else {
+            // Most failures then come before the headers, where every client expects them.
+            let first = pieces.next().await.transpose();
+            first.map(|first| Reply::Http(of_pieces(stream::iter(first.map(Ok)).chain(pieces))))
+        };
+        reply(answer, &self.method)
     }
 }
 

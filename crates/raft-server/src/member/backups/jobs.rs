@@ -65,10 +65,7 @@ async fn write_full(member: &Arc<Member>, backups: &Arc<Backups>) -> Result<Opti
             server_version: PRODUCT_VERSION.to_owned(),
             members,
         };
-        Some((
-            task,
-            machine.snapshot().and_then(|first| Ok((header, [first, machine.snapshot()?]))),
-        ))
+        Some((task, machine.snapshot().map(|state| (header, [machine.blank_snapshot(), state]))))
     });
     let Some((task, state)) = frozen.await? else { return Ok(None) };
     let mut state = Some(state.map_err(|error| error.to_string())?);

@@ -20,6 +20,8 @@ pub(super) struct Seen {
     pub(super) is_incremental: bool,
     pub(super) is_catching_up: bool,
     pub(super) store_bytes: u64,
+    /// The part of that which is in files.
+    pub(super) stored_bytes: u64,
     /// The values that the newest snapshot names.
     pub(super) named_bytes: u64,
     /// All files of values.
@@ -67,11 +69,11 @@ impl Schedule {
         let format = if seen.is_incremental { INCREMENTAL } else { WHOLE };
         let is_new = seen.has_flag && self.logged.replace(format) != Some(format);
         let has_had_files = std::mem::replace(&mut self.has_had_files, seen.file_bytes > 0);
-        let are_gone = has_had_files && !self.has_had_files && !seen.is_incremental;
+        let are_gone = has_had_files && !self.has_had_files && !seen.has_flag;
         is_new.then_some(format).into_iter().chain(are_gone.then_some(NONE_LEFT)).collect()
     }
 
-    /// Whether a snapshot now would free files of values, or replace a damaged one.
+    /// Whether a snapshot now would free files of values, mend damage, or change the format.
     pub(super) fn is_due(&mut self, now: Duration, seen: Seen) -> bool {
         if self.newest.0 != seen.covered {
             self.newest = (seen.covered, seen.store_bytes);
@@ -79,7 +81,13 @@ impl Schedule {
         let before = seen.named_bytes.max(self.newest.1);
         let freed = before.saturating_sub(seen.store_bytes);
         let is_worth_it = if seen.is_incremental {
+            // Each start would copy the values of a whole snapshot into files again.
+            let is_whole = seen.covered > 0 && seen.named_bytes == 0;
             freed.min(seen.named_bytes) >= FREED_BYTES_MIN && freed >= before / 4
+                || is_whole && seen.stored_bytes >= FREED_BYTES_MIN
+        } else if seen.has_flag {
+            // The store needs its files, whatever the format.
+            seen.named_bytes > 0
         } else {
             seen.file_bytes > 0
         };
@@ -136,6 +144,19 @@ mod tests {
     }
 
     #[test]
+    fn a_member_with_values_in_files_replaces_only_a_snapshot_of_the_other_format() {
+        let stored =
+            |named| Seen { stored_bytes: 99 << 20, file_bytes: 99 << 20, ..seen(99, named) };
+        let whole = |named| Seen { is_incremental: false, ..stored(named) };
+        assert_eq!(
+            [stored(0), stored(99), whole(0), whole(99)].map(is_due),
+            [true, false, false, true]
+        );
+        assert!(!is_due(Seen { covered: 0, ..stored(0) }));
+        assert!(is_due(Seen { has_flag: false, ..whole(0) }));
+    }
+
+    #[test]
     fn small_values_count_for_the_quarter_as_they_were_at_the_newest_snapshot() {
         for (named, covered, is_due) in [(40, 5, true), (15, 5, false), (40, 6, false)] {
             let mut schedule = Schedule::default();
@@ -167,7 +188,8 @@ mod tests {
     fn each_change_of_the_format_and_the_end_of_the_files_is_logged_once() {
         let mut schedule = Schedule::default();
         let whole = |named| Seen { is_incremental: false, ..seen(0, named) };
-        let steps = [whole(0), whole(0), seen(0, 1), seen(0, 0), whole(1), whole(1), whole(0)];
+        let plain = |named| Seen { has_flag: false, ..whole(named) };
+        let steps = [whole(0), whole(0), seen(0, 1), seen(0, 0), whole(1), plain(1), plain(0)];
         let lines = steps.map(|it| schedule.news(it).concat());
         assert_eq!(lines, [WHOLE, "", INCREMENTAL, "", WHOLE, "", NONE_LEFT]);
         assert!(Schedule::default().news(Seen::default()).is_empty());

@@ -9,6 +9,11 @@ export const made = (tag, text, className) => {
   return node;
 };
 
+const describeValues = (it) => `${bytes(it.stored)} of values are in ${bytes(it.files)} of files. `
+  + `The cache has ${bytes(it.cached)} of ${bytes(it.cache)}, with ${count(it.hits)} hits beside ${count(it.reads)} reads. `
+  + `The index takes ${bytes(it.index)}${it.index_max === null ? "" : ` of ${bytes(it.index_max)}`}. `
+  + `The scrub has read ${bytes(it.scrubbed)}; ${count(it.repairs)} values were repaired.`;
+
 /** The member that is nearest to its quota counts, and the one whose backups are the oldest. */
 export function drawSizeAndBackups(cluster) {
   const worst = (part, measure) => cluster.members.map(({ view }) => view?.[part]).filter(Boolean)
@@ -19,6 +24,7 @@ export function drawSizeAndBackups(cluster) {
   if (store?.quota) {
     size.push(Object.assign(made("progress"), { max: store.quota, value: store.bytes, ariaLabel: "Size against the quota" }));
   }
+  size.push(...cluster.members.filter(({ view }) => view?.values).map(({ name, view }) => made("p", `${name}: ${describeValues(view.values)}`)));
   document.getElementById("size").replaceChildren(...size);
   const backups = worst("backups", (it) => it.lag + (it.failure ? 1e12 : 0));
   const state = backups && `They have all but the last ${span(Math.max(1000, backups.lag))}.`;

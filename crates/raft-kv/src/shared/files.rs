@@ -1,0 +1,126 @@
+//! What `raftd` needs for a store whose large values are in files (`values.rs`). It is no part of
+//! the stable interface.
+//!
+//! The answers of such a store have [stored](crate::SharedBytes::blobs) values, and its reads can
+//! fail. Only the methods here and in `serving.rs` allow for that; the stable ones may panic.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use raft_core::{Blob, BlobId, FatalError, SnapshotSource};
+
+use super::{KeysHash, SharedStore};
+use crate::mvcc::{Path, Revision, Stored, Unanswered, Value, blob_id, orders_values};
+use crate::snapshot::{self, Large};
+use crate::values::{StoredBlob, StoredValue, ValueError, Values};
+use crate::{Action, Command, RequestError};
+
+#[doc(hidden)]
+impl SharedStore {
+    /// Keeps large values there, and makes snapshots incremental. Call it once, before the store
+    /// gets its data.
+    pub fn keep_values_in(&self, values: Arc<Values>) {
+        self.write().mvcc_mut().keep_values_in(self.0.values.get_or_init(|| values));
+    }
+
+    /// Where the large values are, unless that is memory.
+    pub fn values(&self) -> Option<&Arc<Values>> {
+        self.0.values.get()
+    }
+
+    /// The part of [`bytes`](Self::bytes) that is in files, read without the lock.
+    pub fn stored(&self) -> Stored {
+        let [bytes, blobs] = self.0.stored.each_ref().map(|it| it.load(Ordering::Relaxed));
+        Stored { bytes, blobs }
+    }
+
+    /// Lets the files drop what was compacted, once the readers of today have ended. Returns the
+    /// blobs of which they have no intact copy. Commands are applied meanwhile.
+    pub fn review_values(&self) -> Vec<StoredBlob> {
+        let Some(values) = self.values() else { return Vec::new() };
+        // The hold comes first, so that it covers each value that the frozen state lacks.
+        let (held, frozen) = (values.hold(), self.read().mvcc().clone());
+        let mut lacking = Vec::new();
+        frozen.keep_blobs(values, |version, id| {
+            // A write may end between the two questions.
+            if values.unwritten(id).is_none() && !values.files().keep(&[id]).is_empty() {
+                lacking.push(
+                    StoredValue { version: version.clone(), held: Arc::clone(&held) }.blob(id),
+                );
+            }
+        });
+        let mut store = self.write();
+        let present = &mut store.mvcc_mut().held;
+        // A snapshot may have replaced the state, with values that this hold does not cover.
+        if present.as_ref().map(Arc::as_ptr) == frozen.held.as_ref().map(Arc::as_ptr) {
+            *present = Some(held);
+        }
+        drop(store);
+        lacking
+    }
+
+    /// A blob for a peer, which has it in the value that a revision gave to a key.
+    pub fn copy_of_blob(&self, id: BlobId, key: &[u8], revision: i64) -> Option<Bytes> {
+        if let Some(values) = self.values() {
+            return (id.size() <= Blob::BYTES_MAX).then(|| values.read_here(id).ok())?;
+        }
+        let version = self.read().mvcc().version_at(key, Revision::new(revision))?.clone();
+        let Value::Bytes(value) = version.value() else { return None };
+        value.chunks(Blob::BYTES_MAX).find(|it| blob_id(it) == id).map(Bytes::copy_from_slice)
+    }
+
+    /// A source with as many bytes as a whole snapshot, which reads no file.
+    pub fn blank_snapshot(&self) -> Box<dyn SnapshotSource> {
+        Box::new(self.read().frozen().blank())
+    }
+
+    /// Like [`digest`](Self::digest).
+    pub fn read_digest(&self) -> Result<u64, ValueError> {
+        let store = self.read();
+        let (frozen, auth) = (store.mvcc().clone(), Arc::clone(store.auth()));
+        let leases = store.lease_bytes();
+        drop(store);
+        snapshot::digest(&frozen, &auth, &leases)
+    }
+
+    /// Like [`hash`](Self::hash). It asks before each version whether it `stops`, after which the
+    /// caller has to drop the result.
+    pub fn read_hash(
+        &self,
+        revision: i64,
+        large: Large,
+        stops: &dyn Fn() -> bool,
+    ) -> Result<KeysHash, Unanswered> {
+        let frozen = self.read().mvcc().clone();
+        let (current, compacted) = (frozen.revision().get(), frozen.compacted().get());
+        let revision = if revision == 0 { current } else { revision };
+        if revision > current {
+            return Err(RequestError::FutureRevision { requested: revision, current }.into());
+        }
+        if revision < compacted {
+            return Err(RequestError::Compacted { requested: revision, compacted }.into());
+        }
+        let digest = snapshot::digest_keys(&frozen, Revision::new(revision), large, stops)?;
+        // Either half of the hash can be used.
+        let hash = (digest >> 32) as u32;
+        Ok(KeysHash { hash, revision, compacted })
+    }
+
+    /// Evaluates the compares that need files, outside of the lock. Only the caller changes the
+    /// store, so their outcomes stay true.
+    pub(super) fn read_path(&self, action: &Action<'_>) -> Result<Option<Path>, FatalError> {
+        if self.values().is_none()
+            || !matches!(action, Action::Command(Command::Txn(txn)) if orders_values(txn))
+        {
+            return Ok(None);
+        }
+        let frozen = self.read().mvcc().clone();
+        frozen.read_path(action).map_err(|error| {
+            FatalError::new(format!(
+                "{error}; a transaction compares it, and no other member has sent a copy: start \
+                 those that are down, or treat this disk as lost"
+            ))
+        })
+    }
+}

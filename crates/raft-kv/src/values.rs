@@ -1,0 +1,384 @@
+//! `Values`: large values in the files of a node instead of in memory. It serves `raftd`, and is no
+//! part of the stable interface.
+//!
+//! A version has only the ids of the blobs of its value. A reader finds the bytes here:
+//!
+//! ```text
+//! unwritten → cache → files → peers
+//! ```
+//!
+//! * A new blob is *unwritten* until the host calls [`Values::write`]. The log makes it durable.
+//! * An id names its bytes, so nothing here can be out of date.
+//! * Each state has a *hold*, and so has everything that was taken from it. The files keep what a
+//!   hold needs. A [review](crate::SharedStore::review_values) gives the state a new hold, without
+//!   what was compacted.
+//! * Nothing that reads a file is called under the lock of the store.
+
+mod stored;
+
+use core::fmt;
+use core::mem::take;
+use core::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
+
+use bytes::Bytes;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+use raft_core::{BlobId, BlobStore, SnapshotError};
+
+pub(crate) use self::stored::{Pass, StoredValue};
+pub use self::stored::{StoredBlob, ValueError};
+use crate::mvcc::{as_u64, blob_id};
+
+/// The large values of a store.
+pub struct Values {
+    files: Box<dyn BlobStore>,
+    cache: Cache<BlobId, Bytes, Allocated>,
+    unwritten: RwLock<Unwritten>,
+    unwritten_bytes: AtomicU64,
+    /// Held during a write. After a failed one it has the size from which on commands try again.
+    writing: Mutex<u64>,
+    peers: OnceLock<Box<Peers>>,
+    counts: [AtomicU64; 5],
+}
+
+/// Asks other nodes for blobs, and returns what they have in the same order. The flag is set if the
+/// node has to stop without them.
+pub type Peers = dyn Fn(&[StoredBlob], bool) -> Vec<Option<Bytes>> + Send + Sync;
+
+/// Why a blob is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// For an answer with few keys. It replaces others in the cache.
+    Get,
+    /// For a list. It enters the cache only while that has room.
+    List,
+    /// For a snapshot, a backup or a hash, or once more for an answer. The cache does not notice.
+    Pass,
+    /// For a command, which cannot be applied without it.
+    Apply,
+}
+
+/// What the values take, and counts of blobs since the start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ValueStats {
+    /// The memory of the cache.
+    pub cached_bytes: u64,
+    /// The values that wait for a file.
+    pub unwritten_bytes: u64,
+    /// Blobs for requests that were found in memory.
+    pub hits: u64,
+    /// Blobs that were read from files.
+    pub reads: u64,
+    /// Reads of files that have failed.
+    pub failed_reads: u64,
+    /// Damaged blobs for which a good copy was found.
+    pub repairs: u64,
+    /// The values that have left memory.
+    pub written_bytes: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Count {
+    Hits,
+    Reads,
+    FailedReads,
+    Repairs,
+    WrittenBytes,
+}
+
+#[derive(Default)]
+struct Unwritten {
+    open: Batch,
+    /// What is being written, or has failed. A blob that is added again goes into the open batch,
+    /// because this one may have been put under an earlier hold.
+    closed: Option<Arc<Batch>>,
+}
+
+/// Blobs in the order of their revisions, in which watches and backups read them.
+#[derive(Default)]
+struct Batch {
+    blobs: Vec<(BlobId, Bytes)>,
+    positions: BTreeMap<BlobId, usize>,
+}
+
+impl Batch {
+    fn get(&self, id: BlobId) -> Option<Bytes> {
+        Some(self.blobs[*self.positions.get(&id)?].1.clone())
+    }
+}
+
+/// The values of a state, which stay readable while this exists.
+///
+/// Keys and answers may contain one. It hides its locks, so that they stay safe to unwind, and
+/// clippy takes them for no mutable keys of maps.
+pub(crate) struct Held(Box<dyn AsRef<Arc<Values>> + Send + Sync + RefUnwindSafe + UnwindSafe>);
+
+struct Hold(Arc<Values>, #[expect(dead_code, reason = "its drop ends the hold")] HoldOfFiles);
+
+type HoldOfFiles = AssertUnwindSafe<Box<dyn Send + Sync>>;
+
+impl AsRef<Arc<Values>> for Hold {
+    fn as_ref(&self) -> &Arc<Values> {
+        &self.0
+    }
+}
+
+impl Held {
+    pub(crate) fn values(&self) -> &Arc<Values> {
+        (*self.0).as_ref()
+    }
+}
+
+// A panic leaves at most a blob too many, which no reader can tell.
+impl RefUnwindSafe for Values {}
+
+/// Weighs a blob by its memory: allocators have four sizes between two powers of two.
+#[derive(Clone)]
+struct Allocated;
+
+impl Weighter<BlobId, Bytes> for Allocated {
+    fn weight(&self, id: &BlobId, _: &Bytes) -> u64 {
+        let step = id.size().next_power_of_two().div_ceil(8);
+        as_u64(id.size().next_multiple_of(step)) + ENTRY_BYTES
+    }
+}
+
+/// What the cache takes for a blob beside its bytes.
+const ENTRY_BYTES: u64 = 160;
+
+/// A part of the cache has its own lock, and room for many of the largest blobs.
+const SHARD_BYTES: u64 = 32 << 20;
+
+/// With so many unwritten bytes a write is due, or with an eighth of the cache if that is less.
+const BATCH_BYTES: u64 = 32 << 20;
+
+/// From here on commands leave the thread of the node, long before they have to wait.
+const QUICK_BYTES_MAX: u64 = 2 * BATCH_BYTES;
+
+/// From here on a command waits for a write.
+const CROWDED_BYTES: u64 = 3 * BATCH_BYTES;
+
+/// While writes fail, commands go on up to here, so that deletions can free a full disk.
+const UNWRITTEN_BYTES_MAX: u64 = 8 * BATCH_BYTES;
+
+impl Values {
+    /// Values in these files, with a cache of this size.
+    #[expect(clippy::missing_panics_doc, reason = "the options are complete")]
+    pub fn new(files: Box<dyn BlobStore>, cache_bytes: u64) -> Self {
+        let count = |bytes: u64| usize::try_from(cache_bytes / bytes).unwrap_or(usize::MAX).max(1);
+        let options = OptionsBuilder::new()
+            .weight_capacity(cache_bytes)
+            .estimated_items_capacity(count(8 << 10))
+            .shards(count(SHARD_BYTES).min(64))
+            .build()
+            .expect("both capacities are set");
+        let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
+        let cache = Cache::with_options(options, Allocated, hasher, lifecycle);
+        let (unwritten, unwritten_bytes, writing, peers, counts) = Default::default();
+        Self { files, cache, unwritten, unwritten_bytes, writing, peers, counts }
+    }
+
+    /// Sets where damaged blobs come from. Only the first call counts.
+    pub fn ask(&self, peers: Box<Peers>) {
+        drop(self.peers.set(peers));
+    }
+
+    /// The files.
+    pub fn files(&self) -> &dyn BlobStore {
+        &*self.files
+    }
+
+    /// Sizes and counts.
+    pub fn stats(&self) -> ValueStats {
+        let [hits, reads, failed_reads, repairs, written_bytes] =
+            self.counts.each_ref().map(|count| count.load(Relaxed));
+        let (cached_bytes, unwritten_bytes) = (self.cache.weight(), self.unwritten_bytes());
+        ValueStats {
+            cached_bytes,
+            unwritten_bytes,
+            hits,
+            reads,
+            failed_reads,
+            repairs,
+            written_bytes,
+        }
+    }
+
+    /// Whether the host should call [`write`](Self::write).
+    pub fn is_due(&self) -> bool {
+        let bytes = self.unwritten_bytes();
+        bytes > 0 && bytes >= BATCH_BYTES.min(self.cache.capacity() / 8)
+    }
+
+    /// Writes all unwritten blobs into files, and moves them to the cache.
+    ///
+    /// # Errors
+    ///
+    /// That of the disk. The blobs stay in memory.
+    pub fn write(&self) -> Result<(), SnapshotError> {
+        self.write_from(|_| 0)
+    }
+
+    /// Waits for a write if commands outrun the disk. Call it before one, outside of the lock.
+    ///
+    /// # Errors
+    ///
+    /// That of the disk, once memory should take no more.
+    pub fn make_room(&self) -> Result<(), SnapshotError> {
+        if self.unwritten_bytes() < CROWDED_BYTES {
+            return Ok(());
+        }
+        let written = self.write_from(|retry| retry.clamp(CROWDED_BYTES, UNWRITTEN_BYTES_MAX));
+        if self.unwritten_bytes() < UNWRITTEN_BYTES_MAX { Ok(()) } else { written }
+    }
+
+    /// Writes, unless less is unwritten by the end of the write that is under way.
+    fn write_from(&self, least_bytes: impl Fn(u64) -> u64) -> Result<(), SnapshotError> {
+        let mut retry = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.unwritten_bytes() < least_bytes(*retry) {
+            return Ok(());
+        }
+        let written = self.write_closed().and_then(|()| {
+            let mut unwritten = self.unwritten_mut();
+            unwritten.closed = Some(Arc::new(take(&mut unwritten.open)));
+            drop(unwritten);
+            self.write_closed()
+        });
+        *retry = if written.is_ok() { 0 } else { self.unwritten_bytes() + BATCH_BYTES };
+        written
+    }
+
+    fn write_closed(&self) -> Result<(), SnapshotError> {
+        let Some(batch) = self.unwritten_mut().closed.clone() else { return Ok(()) };
+        self.files.write(&batch.blobs)?;
+        let bytes = batch.blobs.iter().map(|(id, _)| as_u64(id.size())).sum();
+        batch.blobs.iter().for_each(|(id, blob)| self.cache.insert(*id, blob.clone()));
+        self.unwritten_mut().closed = None;
+        self.unwritten_bytes.fetch_sub(bytes, Relaxed);
+        self.count(Count::WrittenBytes, bytes);
+        Ok(())
+    }
+
+    /// Looks for good copies of damaged blobs, here and at the peers. The next write stores them.
+    /// Returns why the others cannot be read.
+    pub fn repair(&self, damaged: &[StoredBlob]) -> Vec<ValueError> {
+        let mut missing = (Vec::new(), Vec::new());
+        for blob in damaged {
+            match self.read_here(blob.id()) {
+                Ok(bytes) => self.replace(blob.id(), bytes),
+                Err(cause) => missing.extend([(blob.clone(), cause)]),
+            }
+        }
+        let mut copies = self.fetch(&missing.0, false).into_iter();
+        let lost = missing.0.iter().zip(missing.1).filter(|_| copies.next().flatten().is_none());
+        lost.map(|(blob, cause)| ValueError::new(blob, &cause)).collect()
+    }
+
+    /// Reads a blob without a peer and past the cache.
+    pub(crate) fn read_here(&self, id: BlobId) -> Result<Bytes, SnapshotError> {
+        self.find(id, Purpose::Pass).map_or_else(|| self.read_file(id), Ok)
+    }
+
+    fn read_file(&self, id: BlobId) -> Result<Bytes, SnapshotError> {
+        self.count(Count::Reads, 1);
+        self.files.read(id).inspect_err(|_| self.count(Count::FailedReads, 1))
+    }
+
+    /// Finds a blob in memory.
+    fn find(&self, id: BlobId, purpose: Purpose) -> Option<Bytes> {
+        let cached = || match purpose {
+            Purpose::Get | Purpose::Apply => self.cache.get(&id),
+            Purpose::List | Purpose::Pass => self.cache.peek(&id),
+        };
+        let found = self.unwritten(id).or_else(cached);
+        self.count(Count::Hits, (found.is_some() && purpose != Purpose::Pass).into());
+        found
+    }
+
+    pub(crate) fn unwritten(&self, id: BlobId) -> Option<Bytes> {
+        let unwritten = self.unwritten.read().unwrap_or_else(PoisonError::into_inner);
+        unwritten.open.get(id).or_else(|| unwritten.closed.as_ref()?.get(id))
+    }
+
+    /// Reads a blob that is not in memory.
+    fn load(&self, blob: &StoredBlob, purpose: Purpose) -> Result<Bytes, ValueError> {
+        let id = blob.id();
+        let bytes = self.read_file(id).or_else(|cause| {
+            let copies = self.fetch(core::slice::from_ref(blob), purpose == Purpose::Apply);
+            copies.into_iter().next().flatten().ok_or_else(|| ValueError::new(blob, &cause))
+        })?;
+        let is_cached = match purpose {
+            Purpose::Get | Purpose::Apply => true,
+            // The parts of the cache do not fill at the same pace.
+            Purpose::List => self.cache.weight() < self.cache.capacity() / 8 * 7,
+            Purpose::Pass => false,
+        };
+        if is_cached {
+            self.cache.insert(id, bytes.clone());
+        }
+        Ok(bytes)
+    }
+
+    /// Asks the peers, and keeps the copies that match their ids.
+    fn fetch(&self, blobs: &[StoredBlob], is_vital: bool) -> Vec<Option<Bytes>> {
+        let peers = self.peers.get().filter(|_| !blobs.is_empty());
+        let copies = peers.map(|peers| peers(blobs, is_vital)).unwrap_or_default();
+        let check = |(blob, copy): (&StoredBlob, Option<Bytes>)| {
+            // The copy is a part of a larger message.
+            let copy = Bytes::copy_from_slice(&copy.filter(|it| blob_id(it) == blob.id())?);
+            self.replace(blob.id(), copy.clone());
+            Some(copy)
+        };
+        blobs.iter().zip(copies).map(check).collect()
+    }
+
+    fn replace(&self, id: BlobId, bytes: Bytes) {
+        self.count(Count::Repairs, 1);
+        self.add(id, || bytes);
+    }
+
+    pub(crate) fn add(&self, id: BlobId, bytes: impl FnOnce() -> Bytes) {
+        let Batch { blobs, positions } = &mut self.unwritten_mut().open;
+        positions.entry(id).or_insert_with(|| {
+            self.unwritten_bytes.fetch_add(as_u64(id.size()), Relaxed);
+            blobs.push((id, bytes()));
+            blobs.len() - 1
+        });
+    }
+
+    /// Whether no command of the next batch has to [`make_room`](Self::make_room).
+    pub(crate) fn has_room(&self) -> bool {
+        self.unwritten_bytes() < QUICK_BYTES_MAX
+    }
+
+    pub(crate) fn hold(self: &Arc<Self>) -> Arc<Held> {
+        Arc::new(Held(Box::new(Hold(Arc::clone(self), AssertUnwindSafe(self.files.hold())))))
+    }
+
+    fn unwritten_bytes(&self) -> u64 {
+        self.unwritten_bytes.load(Relaxed)
+    }
+
+    fn unwritten_mut(&self) -> RwLockWriteGuard<'_, Unwritten> {
+        self.unwritten.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn count(&self, count: Count, more: u64) {
+        self.counts[count as usize].fetch_add(more, Relaxed);
+    }
+}
+
+impl fmt::Debug for Values {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.stats().fmt(formatter)
+    }
+}
+
+impl fmt::Debug for Held {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.values().fmt(formatter)
+    }
+}

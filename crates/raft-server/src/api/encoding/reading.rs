@@ -1,0 +1,118 @@
+//! Reads the stored values of a response, on threads that serve no connection.
+//!
+//! A value that cannot be read ends its response with `Unavailable`, after which clients try
+//! another member. What was sent before is never a whole message.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::try_unfold;
+use raft_api::tonic::Status;
+use raft_api::tonic::codegen::BoxStream;
+use raft_api::{EtcdError, mvccpb};
+use raft_kv::{KeyValue, Purpose, SharedBytes, StoredBlob};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::fields::Output;
+use crate::api::call::Origin;
+use crate::member::Member;
+use crate::store::protobuf::{self, unreadable};
+use crate::store::turns::Work;
+
+/// The next bytes of a response.
+pub(crate) enum Piece {
+    Ready(Bytes),
+    /// Any number of bytes, of which some are in files.
+    Unread(Box<Output>),
+}
+
+impl Piece {
+    pub(crate) fn ready(self) -> Option<Bytes> {
+        if let Self::Ready(bytes) = self { Some(bytes) } else { None }
+    }
+}
+
+/// The time between two attempts to get memory.
+const MEMORY_PAUSE: Duration = Duration::from_millis(10);
+
+impl Origin {
+    /// Reads what an output lacks. While the client is at its limit of memory, that waits for its
+    /// other responses to leave.
+    pub(crate) async fn read(&self, member: &Member, mut output: Output) -> Result<Output, Status> {
+        let (held, began) = (self.reservation.as_ref().map(|it| it.another()), Instant::now());
+        loop {
+            let turn = member.turns.wait(self.turns(), Work::Load).await;
+            // Many watches wait for the same value, and the first brings it into the cache.
+            if !output.has_miss() {
+                return Ok(output);
+            }
+            if held.as_ref().is_none_or(|held| held.grow(output.len() as u64).is_ok()) {
+                output.held = held;
+                let read = spawn_blocking(move || (output.read().map(|()| output), turn).0).await;
+                return read.map_err(|_| EtcdError::Stopped)?.map_err(|error| unreadable(&error));
+            }
+            drop(turn);
+            if began.elapsed() > member.config.operation_timeout() {
+                return Err(Status::unavailable(
+                    "etcdserver: the values of this response do not fit the limit of bytes in \
+                     progress; read faster, or make fewer calls at once",
+                ));
+            }
+            sleep(MEMORY_PAUSE).await;
+        }
+    }
+
+    /// The bytes of a response.
+    pub(crate) fn read_all(
+        self,
+        member: Arc<Member>,
+        pieces: impl Iterator<Item = Result<Piece, Status>> + Send + 'static,
+    ) -> BoxStream<Bytes> {
+        let state = Box::new((self, member, pieces, Output::default()));
+        Box::pin(try_unfold(state, async |mut state| {
+            let (origin, member, pieces, output) = &mut *state;
+            loop {
+                if output.len() == 0 {
+                    match pieces.next().transpose()? {
+                        None => return Ok(None),
+                        Some(Piece::Ready(bytes)) => return Ok(Some((bytes, state))),
+                        Some(Piece::Unread(unread)) => *output = *unread,
+                    }
+                }
+                if let Some(bytes) = output.take() {
+                    return Ok(Some((bytes, state)));
+                }
+                *output = Box::pin(origin.read(member, std::mem::take(output))).await?;
+            }
+        }))
+    }
+
+    /// Converts pairs to etcd's type. The caller has reserved their memory.
+    pub(crate) async fn read_pairs(
+        &self,
+        member: &Member,
+        kvs: Vec<KeyValue>,
+        purpose: Purpose,
+    ) -> Result<Vec<mvccpb::KeyValue>, Status> {
+        let blobs: Vec<_> = kvs.iter().filter_map(|kv| kv.value.blobs()).flatten().collect();
+        if blobs.is_empty() {
+            return Ok(kvs.into_iter().map(protobuf::key_value).collect());
+        }
+        let convert = |kv: KeyValue, value| {
+            let kv = protobuf::key_value(KeyValue { value: SharedBytes::default(), ..kv });
+            mvccpb::KeyValue { value, ..kv }
+        };
+        let found: Option<Vec<_>> = kvs.iter().map(|kv| kv.value.find(purpose)).collect();
+        if let Some(values) = found {
+            return Ok(kvs.into_iter().zip(values).map(|(kv, value)| convert(kv, value)).collect());
+        }
+        let read = move |_: &_| {
+            StoredBlob::read_soon(blobs.iter());
+            let pair = |kv: KeyValue| kv.value.read(purpose).map(|value| convert(kv, value));
+            kvs.into_iter().map(pair).collect::<Result<_, _>>().map_err(|error| unreadable(&error))
+        };
+        member.turns.run(self.turns(), Work::Load, read).await
+    }
+}

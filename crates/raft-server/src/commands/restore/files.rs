@@ -1,0 +1,134 @@
+//! The files for the large values of a store that is restored, so that it need not fit into memory.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, IoSlice};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raft_kv::{SharedStore, Values};
+use raft_runtime::{GroupId, SnapshotError, SnapshotManager};
+use raft_storage::disk::{Disk, DiskFile, DiskLock, OpenMode, RealDisk};
+
+use crate::config::memory::Memory;
+
+pub(super) struct Files {
+    manager: SnapshotManager,
+    pub(super) values: Arc<Values>,
+    /// What was written before the last sweep.
+    swept_bytes: Cell<u64>,
+}
+
+/// A replay sweeps after it has written this much, and a quarter of the store.
+const SWEEP_BYTES: u64 = 256 << 20;
+
+impl Files {
+    /// Files in the directory of the snapshots of a new member, which goes on with them.
+    pub(super) fn of_member(snapshots: &Path) -> Result<Self, SnapshotError> {
+        SnapshotManager::open(snapshots).map(Self::new)
+    }
+
+    /// Files in `TMPDIR`; `None` if memory has more room than that.
+    pub(super) fn temporary() -> Option<Self> {
+        let directory = std::env::temp_dir();
+        let free_bytes = tempfile::tempfile().and_then(|_| RealDisk.free_bytes(&directory)).ok()?;
+        if Memory::of_process().bytes().is_some_and(|memory| memory >= free_bytes) {
+            return None;
+        }
+        crate::commands::serve::raise_limit();
+        SnapshotManager::open_with(Arc::new(Unnamed::default()), directory).ok().map(Self::new)
+    }
+
+    fn new(manager: SnapshotManager) -> Self {
+        let values = Arc::new(Values::new(manager.blob_store(GroupId::ZERO, 0), 0));
+        Self { manager, values, swept_bytes: Cell::new(0) }
+    }
+
+    /// Frees the space of compacted values from time to time, because a log may be far larger than
+    /// its store.
+    pub(super) fn sweep_if_due(&self, store: &SharedStore) {
+        let written = self.values.stats().written_bytes;
+        if written - self.swept_bytes.get() > SWEEP_BYTES + store.stored().bytes / 4 {
+            self.swept_bytes.set(written);
+            drop(store.review_values());
+            self.manager.remove_old(GroupId::ZERO);
+        }
+    }
+}
+
+/// Files that have names only here. So a killed process leaves nothing of a decrypted backup.
+#[derive(Default)]
+struct Unnamed(Mutex<BTreeMap<PathBuf, Arc<File>>>);
+
+struct UnnamedFile(Arc<File>);
+
+impl Disk for Unnamed {
+    fn create_directory(&self, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
+        if mode == OpenMode::Create {
+            self.0.lock().insert(path.into(), Arc::new(tempfile::tempfile()?));
+        }
+        Ok(Box::new(UnnamedFile(self.0.lock().get(path).cloned().ok_or(io::ErrorKind::NotFound)?)))
+    }
+
+    fn list(&self, _: &Path) -> io::Result<Vec<PathBuf>> {
+        Ok(self.0.lock().keys().cloned().collect())
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let file = self.0.lock().remove(from).ok_or(io::ErrorKind::NotFound)?;
+        self.0.lock().insert(to.into(), file);
+        Ok(())
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.0.lock().remove(path).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn sync_directory(&self, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn lock(&self, _: &Path) -> io::Result<Box<dyn DiskLock>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
+        RealDisk.free_bytes(directory)
+    }
+}
+
+impl DiskFile for UnnamedFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.0.read_at(buffer, offset)
+    }
+
+    fn write_at(&mut self, buffers: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        rustix::io::pwritev(&self.0, buffers, offset).map_err(|error| {
+            let error = io::Error::from(error);
+            io::Error::new(error.kind(), format!("{error}; set TMPDIR to a disk with more room"))
+        })
+    }
+
+    fn sync_data(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn allocate_zeroed(&mut self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn bytes(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len())
+    }
+
+    fn drop_cache(&self) -> io::Result<()> {
+        Ok(())
+    }
+}

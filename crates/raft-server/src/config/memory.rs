@@ -1,0 +1,126 @@
+//! Shares the memory of a member with `--incremental-snapshots` between its cache and its index.
+
+use std::fs;
+use std::path::Path;
+
+use super::flag_table::flag;
+use super::go_flags::Parsed;
+
+/// The memory of a member whose large values are in files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ValueMemory {
+    /// The size of the cache of values. Default a quarter of the memory limit.
+    pub cache_bytes: u64,
+    /// The limit for keys, versions and small values; `None` if the memory is unknown.
+    pub index_bytes_max: Option<u64>,
+}
+
+/// What a process may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Memory {
+    /// The limit of its container or its unit of systemd, if that is less than the machine has.
+    limit: Option<u64>,
+    machine: Option<u64>,
+}
+
+/// Without a limit, other programs share the machine, and the page cache uses what they leave.
+const SHARED_CACHE_BYTES_MAX: u64 = 512 << 20;
+
+impl Memory {
+    pub(crate) fn of_process() -> Self {
+        Self::read(|path| fs::read_to_string(path).ok())
+    }
+
+    fn read(file: impl Fn(&Path) -> Option<String>) -> Self {
+        let machine = file(Path::new("/proc/meminfo")).and_then(|text| {
+            let kib = text.strip_prefix("MemTotal:")?.split_whitespace().next()?;
+            Some(kib.parse::<u64>().ok()? << 10)
+        });
+        let groups = file(Path::new("/proc/self/cgroup")).unwrap_or_default();
+        let limits = groups.lines().filter_map(|line| {
+            let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+            let (root, name) = match controllers {
+                "" => ("/sys/fs/cgroup", "memory.max"),
+                "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+                _ => return None,
+            };
+            // The limit of each parent counts, and a container sees its own group as the root.
+            let limit = |group| file(&Path::new(root).join(group).join(name))?.trim().parse().ok();
+            Path::new(group).ancestors().filter_map(limit).min()
+        });
+        let limit = limits.min().filter(|limit| machine.is_none_or(|machine| *limit < machine));
+        Self { limit, machine }
+    }
+
+    pub(crate) fn bytes(self) -> Option<u64> {
+        self.limit.or(self.machine)
+    }
+
+    /// The index gets two thirds of what the cache leaves. The rest is for requests, the log, and
+    /// the values that wait for their files.
+    fn share(self, cache_bytes: Option<u64>) -> ValueMemory {
+        let shared = self.machine.map_or(u64::MAX, |bytes| bytes / 4).min(SHARED_CACHE_BYTES_MAX);
+        let cache_bytes = cache_bytes.unwrap_or_else(|| self.limit.map_or(shared, |it| it / 4));
+        let index_bytes_max = self.bytes().map(|bytes| bytes.saturating_sub(cache_bytes) / 3 * 2);
+        ValueMemory { cache_bytes, index_bytes_max }
+    }
+}
+
+/// Reads the flags; `None` without `--incremental-snapshots`.
+pub(super) fn value_memory(parsed: &mut Parsed) -> Option<ValueMemory> {
+    let is_chosen = parsed.text("value-cache-bytes").is_some_and(|it| it != "auto");
+    let chosen = is_chosen.then(|| parsed.number(flag("value-cache-bytes"), 0, (0, 1 << 44)));
+    let memory = parsed.is_on("incremental-snapshots").then(Memory::of_process)?;
+    if let Some((chosen, bytes)) = chosen.zip(memory.bytes()).filter(|(it, bytes)| it >= bytes) {
+        parsed.problems.push(format!(
+            "--value-cache-bytes={chosen} leaves nothing of the {bytes} bytes of memory that this \
+             process may take; write a quarter of that, or auto"
+        ));
+    }
+    Some(memory.share(chosen))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The cache and the limit of the index in MiB, on a machine with 8 GiB.
+    fn shares(files: &[(&str, &str)], chosen: Option<u64>) -> (u64, u64) {
+        let machine = [("/proc/meminfo", "MemTotal:        8388608 kB\nMemFree: 1 kB\n")];
+        let file = |path: &Path| {
+            let found = files.iter().chain(&machine).find(|(name, _)| Path::new(name) == path);
+            found.map(|(_, text)| (*text).to_owned())
+        };
+        let shares = Memory::read(file).share(chosen.map(|mib| mib << 20));
+        (shares.cache_bytes >> 20, shares.index_bytes_max.unwrap() >> 20)
+    }
+
+    #[test]
+    fn the_cache_takes_a_quarter_of_the_lowest_limit_in_either_version_of_cgroups() {
+        let container =
+            [("/proc/self/cgroup", "0::/\n"), ("/sys/fs/cgroup/memory.max", "1610612736\n")];
+        assert_eq!([None, Some(0)].map(|it| shares(&container, it)), [(384, 768), (0, 1024)]);
+        let unit = [
+            ("/proc/self/cgroup", "0::/system.slice/raftd.service\n"),
+            ("/sys/fs/cgroup/system.slice/raftd.service/memory.max", "max\n"),
+            ("/sys/fs/cgroup/system.slice/memory.max", "4294967296\n"),
+        ];
+        assert_eq!(shares(&unit, None), (1024, 2048));
+        let first_version = [
+            ("/proc/self/cgroup", "5:cpu:/other\n4:memory:/docker/1f\n0::/\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "1610612736\n"),
+        ];
+        assert_eq!(shares(&first_version, None), (384, 768));
+    }
+
+    #[test]
+    fn without_a_limit_the_cache_leaves_the_machine_to_others() {
+        let unlimited = [
+            ("/proc/self/cgroup", "4:memory:/\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+        ];
+        assert_eq!([shares(&[], None), shares(&unlimited, None)], [(512, 5120); 2]);
+        let unknown = Memory::read(|_| None).share(None);
+        assert_eq!(unknown, ValueMemory { cache_bytes: 512 << 20, index_bytes_max: None });
+    }
+}

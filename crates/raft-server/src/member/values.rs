@@ -1,0 +1,181 @@
+//! Looks after the files of a member that keeps its large values there: writes new values, lets go
+//! of compacted ones, searches for damage, and repairs it.
+
+pub(crate) mod peers;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raft_kv::{SharedStore, ValueError, Values};
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::member::Member;
+
+/// The state of the tasks here.
+#[derive(Debug, Default)]
+pub(crate) struct ValueFiles {
+    /// Wakes the task that writes.
+    pub(crate) writer: Arc<Notify>,
+    /// The compacted revision before the last review.
+    reviewed: AtomicI64,
+    /// The blobs that have no good copy here, as of the last attempt to repair them.
+    pub(crate) damaged: AtomicU64,
+    /// Why the last write has failed.
+    write_error: Mutex<Option<String>>,
+}
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A scrub pauses this long after each file, and for as long as the file takes at this rate.
+const SCRUB_PAUSE: Duration = Duration::from_secs(10);
+const SCRUB_BYTES_PER_SECOND: u64 = 2 << 20;
+
+/// A pass over all versions is followed by a pause of this many times its length.
+pub(super) const PAUSE_FACTOR: u32 = 20;
+
+/// A repair that has failed waits at least this long, and is logged again after the second time.
+const REPAIR_PAUSE: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
+
+/// A repair asks for this many blobs at once: 64 MiB at most.
+const REPAIRED_AT_ONCE: usize = 64;
+
+/// The log names this many values without a good copy.
+const NAMED_MAX: usize = 10;
+
+impl ValueFiles {
+    /// What is wrong with the files. The log names the keys, which not every client may know.
+    pub(crate) fn troubles(&self) -> impl Iterator<Item = String> {
+        let damaged = Some(self.damaged.load(Ordering::Relaxed)).filter(|count| *count > 0);
+        let damaged = damaged.map(|count| {
+            format!(
+                "{count} values are damaged on this disk, and no other member has sent a copy: \
+                 start those that are down; otherwise write or delete the keys that the log \
+                 names, and compact the history"
+            )
+        });
+        damaged.into_iter().chain(self.write_error.lock().clone())
+    }
+}
+
+/// Runs work that waits for the disk. Its panic stops the member, as that of any task does.
+async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(done) => done,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        Err(Err(_runtime_ends)) => std::future::pending().await,
+    }
+}
+
+/// Moves new values from memory to the files, for as long as the member runs.
+pub(crate) async fn write(member: Arc<Member>, values: Arc<Values>) {
+    let files = &member.value_files;
+    loop {
+        if !values.is_due() && files.write_error.lock().is_none() {
+            // Repairs and snapshots add values too, without waking this task.
+            _ = timeout(CHECK_INTERVAL, files.writer.notified()).await;
+            continue;
+        }
+        let own = Arc::clone(&values);
+        let error = on_thread(move || own.write()).await.err().map(|error| {
+            format!(
+                "cannot move values from memory to files: {error}; free space, or check the disk"
+            )
+        });
+        let before = std::mem::replace(&mut *files.write_error.lock(), error.clone());
+        match (before, error) {
+            (None, None) => {}
+            (Some(_), None) => tracing::info!("values are written to files again"),
+            (before, Some(error)) => {
+                before.is_none().then(|| tracing::error!("{error}"));
+                sleep(CHECK_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Lets the next sweep free the values that were compacted since the last call.
+pub(super) async fn release_compacted(member: &Member) {
+    let (store, compacted) = (member.store.clone(), member.store.compacted_revision());
+    let reviewed = &member.value_files.reviewed;
+    if store.values().is_some() && reviewed.load(Ordering::Relaxed) != compacted {
+        release(store).await;
+        reviewed.store(compacted, Ordering::Relaxed);
+    }
+}
+
+pub(super) async fn release(store: SharedStore) {
+    on_thread(move || {
+        // A compacted value that is written after the review would stay until the next one. If the
+        // write fails, the task that writes reports it.
+        drop(store.values().map(|values| values.write()));
+        drop(store.review_values());
+    })
+    .await;
+}
+
+/// Reads all files slowly, and replaces what any read has found damaged.
+pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
+    // Files may have been lost while the member was down.
+    let (mut scrub_at, mut repair_at) = (Instant::now() + SCRUB_PAUSE, Some(Instant::now()));
+    let (mut known, mut logged_at) = (0, None);
+    loop {
+        let own = Arc::clone(&values);
+        let is_scrub_due = Instant::now() >= scrub_at;
+        // A failed read makes the scrub look at the rest of that file.
+        let (failures, scrubbed) = on_thread(move || {
+            let files = own.files();
+            let scrubbed = (is_scrub_due || files.failures() != known).then(|| files.scrub());
+            (if scrubbed.is_some() { files.failures() } else { known }, scrubbed)
+        })
+        .await;
+        if let Some((bytes, damage)) = scrubbed {
+            member.metrics.scrubbed_bytes.add(bytes);
+            let pause = Duration::from_secs(bytes / SCRUB_BYTES_PER_SECOND);
+            scrub_at = Instant::now() + SCRUB_PAUSE + pause;
+            if std::mem::replace(&mut known, failures) != failures {
+                let error = damage.map(|it| it.to_string());
+                tracing::warn!(error, "a file of values is damaged; check the disk");
+                repair_at = Some(Instant::now());
+            }
+        }
+        if repair_at.is_some_and(|at| Instant::now() >= at) {
+            let (began, store, own) = (Instant::now(), member.store.clone(), Arc::clone(&values));
+            let (count, named) = on_thread(move || repair(&store, &own)).await;
+            let before = member.value_files.damaged.swap(count, Ordering::Relaxed);
+            if before != count || logged_at.is_none_or(|at: Instant| at.elapsed() > LOG_INTERVAL) {
+                logged_at = Some(Instant::now());
+                for line in
+                    named.iter().map(ValueError::to_string).chain(member.value_files.troubles())
+                {
+                    tracing::error!("{line}");
+                }
+            }
+            let pause = (began.elapsed() * PAUSE_FACTOR).clamp(REPAIR_PAUSE, LOG_INTERVAL);
+            repair_at = (count > 0).then(|| Instant::now() + pause);
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Returns the number of blobs that are still damaged, and the errors of the first.
+fn repair(store: &SharedStore, values: &Values) -> (u64, Vec<ValueError>) {
+    let (damaged, mut left, mut named) = (store.review_values(), 0, Vec::new());
+    for blobs in damaged.chunks(REPAIRED_AT_ONCE) {
+        if values.make_room().is_err() {
+            // The task that writes reports this.
+            return (damaged.len() as u64, named);
+        }
+        let errors = values.repair(blobs);
+        left += errors.len();
+        named.extend(errors.into_iter().take(NAMED_MAX - named.len()));
+    }
+    if left < damaged.len() && values.write().is_ok() {
+        tracing::info!(count = damaged.len() - left, "damaged values are repaired");
+    }
+    (left as u64, named)
+}
