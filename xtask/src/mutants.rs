@@ -203,9 +203,14 @@ impl SourceCopy {
     fn tests(&self, id: &str) -> Result<Command> {
         self.must_have(id)?;
         let mut cargo = self.cargo("test");
-        cargo.args(["--no-fail-fast", "--package", "raft-core", "--package", "raft-storage"]);
-        cargo.args(["--package", "raft-sim", "--package", "raft-archive"]).env("RAFT_MUTANT", id);
-        cargo.envs([crate::ci::THOROUGH]);
+        if id.starts_with('V') {
+            // These are bugs of the store, which only one test puts into the simulator.
+            cargo.args(["--workspace", "--test", "simulated_kv"]);
+        } else {
+            cargo.args(["--package", "raft-core", "--package", "raft-storage", "--tests"]);
+            cargo.args(["--package", "raft-sim", "--package", "raft-archive"]);
+        }
+        cargo.arg("--no-fail-fast").env("RAFT_MUTANT", id).envs([crate::ci::THOROUGH]);
         Ok(cargo)
     }
 

@@ -353,4 +353,11 @@ impl<M: StateMachine> StateMachine for CheckedStateMachine<M> {
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {
         self.state_machine.splittable()
     }
+
+    fn take_blob_store(&mut self, blobs: Box<dyn raft_core::BlobStore>) -> bool {
+        let is_taken = self.state_machine.take_blob_store(blobs);
+        // A round trip would put a state machine without these files in its place.
+        self.period *= u64::from(!is_taken);
+        is_taken
+    }
 }

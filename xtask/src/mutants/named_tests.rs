@@ -8,6 +8,9 @@ use super::{Result, SourceCopy};
 
 const LEDGER: &str = "testing/mutants/found_by.txt";
 
+/// Known bugs of `raft-kv`, which the simulator's own program does not contain.
+const OF_THE_STORE: [&str; 2] = ["V1", "V2"];
+
 /// The test that plays all golden scripts. An assertion ends it without the name of a script.
 const SCRIPTS: &str = "every_script_tells_the_story_it_recorded";
 
@@ -16,7 +19,7 @@ pub(super) fn run(copy: &SourceCopy, ids: &[&str]) -> Result<()> {
     let list;
     let ids = if ids.is_empty() {
         list = passed(&mut copy.simulator(&["mutants", "--list"]))?;
-        &unseen(&list)?
+        &[unseen(&list)?, OF_THE_STORE.to_vec()].concat()
     } else {
         ids
     };
@@ -25,7 +28,7 @@ pub(super) fn run(copy: &SourceCopy, ids: &[&str]) -> Result<()> {
     for id in ids {
         let names = named(&ledger, id)?;
         let mut tests = copy.tests(id)?;
-        tests.args(["--tests", "--"]).args(&names);
+        tests.arg("--").args(&names);
         // A failure shows the bug only if the same tests pass without it.
         passed(tests.env_remove("RAFT_MUTANT"))?;
         let output = tests.env("RAFT_MUTANT", id).stderr(Stdio::null()).output()?;

@@ -57,7 +57,13 @@ impl Simulation {
         };
         if !self.has_databases() {
             let state = self.group.state_machine_checker.maker(node, ROUND_TRIP_PERIOD)();
-            return recover(Applier::new(state), &mut first).map_err(StartError::snapshot);
+            let applier = Applier::new(state).with_blob_store(snapshots.blob_store(id, 0));
+            // The first source has shown that no crash or sweep has lost a blob.
+            if let Some(snapshot) = log.snapshot.as_ref().filter(|_| applier.holds_blobs()) {
+                let source = snapshots.open_without_blobs(id, snapshot);
+                first = Some(source.map_err(StartError::snapshot)?);
+            }
+            return recover(applier, &mut first).map_err(StartError::snapshot);
         }
         self.meddle_with_files(machine, log).map_err(StartError::snapshot)?;
         let applier = self.open_database(machine).and_then(|it| recover(it, &mut first));

@@ -283,7 +283,11 @@ impl Simulation {
                 ApplyJob::Apply(apply) => ApplicationJob::Apply(apply),
                 ApplyJob::Capture(capture) => ApplicationJob::Capture(capture),
                 ApplyJob::Restore(restore) => {
-                    let source = process.snapshots.open_source(group, restore.snapshot().id);
+                    let source = if process.applier.holds_blobs() {
+                        process.snapshots.open_without_blobs(group, restore.snapshot())
+                    } else {
+                        process.snapshots.open_source(group, restore.snapshot().id)
+                    };
                     ApplicationJob::Restore(restore, source)
                 }
             });

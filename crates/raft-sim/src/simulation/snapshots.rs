@@ -198,7 +198,8 @@ impl Simulation {
             .map_err(|halt| Failure::on_node("state machine", id, halt.to_string()))?;
         // A node sometimes takes a whole snapshot, as after a start without the flag of `raftd`.
         let is_whole = (capture.last_included().index.get() + id.get()).is_multiple_of(11);
-        let source = match self.parameters.blob_bytes().filter(|_| !is_whole) {
+        let is_cut = !is_whole && !process.applier.holds_blobs();
+        let source = match self.parameters.blob_bytes().filter(|_| is_cut) {
             Some(bytes) => with_blobs(source, bytes),
             None => source,
         };
