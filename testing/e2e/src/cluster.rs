@@ -24,6 +24,9 @@ use crate::proxy::{Network, Route};
 use crate::switch::{PortForward, Switch};
 use crate::wait::{TIMEOUT, eventually};
 
+/// With this variable, members keep their large values in files, and have no cache.
+const VALUES_IN_FILES: &str = "RAFT_TEST_VALUES_IN_FILES";
+
 /// The settings of a cluster.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -343,6 +346,13 @@ impl Cluster {
             Some(switch) => switch.entrance(member).command(program),
             None => Command::new(program),
         };
+        let is_unset = |flag| !self.arguments(member).iter().any(|it| it.contains(flag));
+        if std::env::var_os(VALUES_IN_FILES).is_some()
+            && program == binary::raftd()
+            && ["incremental-snapshots", "allow-downgrade", "config-file"].into_iter().all(is_unset)
+        {
+            command.envs([("ETCD_INCREMENTAL_SNAPSHOTS", "true"), ("ETCD_VALUE_CACHE_BYTES", "0")]);
+        }
         command.envs(self.settings.variables.get(member).into_iter().flatten().cloned());
         let started = self.supervisor.start(member, command, self.logs[member].collector());
         started.expect("raftd can be started");

@@ -40,7 +40,7 @@ struct Cli {
     /// The workloads, which the seeds take in turn.
     #[arg(long, value_delimiter = ',', default_value = "server,library,server,two-versions")]
     workloads: Vec<Kind>,
-    /// Switches on this known bug of the server or the runtime, P1 to P5.
+    /// Switches on this known bug of the server or the runtime, P1 to P6.
     #[arg(long, value_name = "ID")]
     mutant: Option<String>,
     /// The raftd of the workload costly, instead of a release build of this version.

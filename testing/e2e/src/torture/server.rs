@@ -58,6 +58,7 @@ pub(super) async fn run(stage: Arc<Stage>) {
     let supervised = Arc::clone(&stage);
     clients.spawn(async move { supervised.supervise().await });
     operators.spawn(operator::lose_disks(Arc::clone(&server)));
+    operators.spawn(operator::spoil_values(Arc::clone(&server)));
     let backups = tokio::spawn(operator::maintain(Arc::clone(&server)));
     faults::inject(&stage, operators).await;
     let backups = backups.await.expect("the operator finishes");
@@ -142,10 +143,10 @@ impl Server {
         self.expiries.lock().expect("no task panics with this lock")
     }
 
-    /// A new value. Some are so large that incremental snapshots name them.
+    /// A new value. Some are so large that members keep them in files.
     fn value(&self) -> String {
         let number = self.unique();
-        format!("{number:.<width$}", width = if number % 6 == 0 { 1100 } else { 0 })
+        format!("{number:.<width$}", width = if number % 3 == 0 { 1100 } else { 0 })
     }
 
     /// A put of a new value.

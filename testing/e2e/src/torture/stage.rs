@@ -82,6 +82,8 @@ impl Stage {
         if let Workload::Server(_) = plan.workload {
             settings.is_grown = plan.seed % 2 == 1;
             settings.flags.push(format!("--incremental-snapshots={}", plan.seed % 4 != 2));
+            // Most reads of large values go to the files.
+            settings.flags.push(format!("--value-cache-bytes={}", plan.seed % 3 * 20_000));
             settings.flags.extend(SELF_OPERATION.map(str::to_owned));
             settings.flags.push(format!("--backup-url={}", dir.path().join(BACKUPS).display()));
         }

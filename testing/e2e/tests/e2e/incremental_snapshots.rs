@@ -40,7 +40,7 @@ async fn filled(members: usize) -> Cluster {
     cluster
 }
 
-async fn metric(cluster: &Cluster, member: usize, name: &str) -> usize {
+pub(crate) async fn metric(cluster: &Cluster, member: usize, name: &str) -> usize {
     let all = http(cluster.ports().client(member), "GET", "/metrics").await.unwrap().body;
     all.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect(name)
 }

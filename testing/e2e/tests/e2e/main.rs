@@ -61,4 +61,5 @@ mod thorough;
 mod tls;
 mod usage;
 mod users;
+mod values_in_files;
 mod watches;

@@ -187,6 +187,40 @@ pub(super) async fn lose_disks(server: Arc<Server>) {
     }
 }
 
+/// Damages, cuts off and deletes files of values until the faults end. The keeper has good copies.
+pub(super) async fn spoil_values(server: Arc<Server>) {
+    let (stage, mut random) = (&server.stage, server.stage.random(34));
+    while !stage.is_calm() {
+        linger(&mut random, 3_000).await;
+        let (member, began) = (random.below(stage.size), stage.journal.now());
+        // The claim keeps the power on, and the directory in its place.
+        let _claim = stage.claim(&[member]).await;
+        let snapshots = stage.cluster().await.data_dir(member).join("snapshots");
+        let mut spoil = || {
+            let mut files: Vec<_> =
+                fs::read_dir(&snapshots)?.flatten().map(|it| it.path()).collect();
+            files.retain(|path| path.extension().is_some_and(|it| it == "blobs"));
+            files.sort();
+            // The newest files have the values that clients read.
+            let newest = files.iter().rev().take(random.below(40) + 1);
+            for path in newest {
+                let file = OpenOptions::new().write(true).open(path)?;
+                let offset = random.below(usize::try_from(file.metadata()?.len()).unwrap_or(0) + 1);
+                match random.below(4) {
+                    0 => fs::remove_file(path)?,
+                    1 => file.set_len(offset as u64)?,
+                    _ => file.write_all_at(b"rot", offset as u64)?,
+                }
+            }
+            std::io::Result::Ok(!files.is_empty())
+        };
+        // A sweep may remove a file in between.
+        if block_in_place(&mut spoil).unwrap_or(false) {
+            stage.journal.fault("damaged values", &[member], began);
+        }
+    }
+}
+
 impl Server {
     async fn transfer(&self, member: usize) -> Result<(), Status> {
         let (journal, target) = (&self.stage.journal, self.stage.cluster().await.member_id(member));

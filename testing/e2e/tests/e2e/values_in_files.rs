@@ -1,0 +1,334 @@
+//! With `--incremental-snapshots`, large values leave memory. A read of one may be slow or fail,
+//! and is never a result then.
+
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::pin::pin;
+
+use raft_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use raft_api::etcdserverpb::watch_request::RequestUnion;
+use raft_api::etcdserverpb::{self as pb, request_op};
+use raft_api::tonic::Code;
+use raft_tests::{Client, Cluster, Settings, eventually, http, run};
+
+use crate::incremental_snapshots::metric;
+
+const FLAG: &str = "--incremental-snapshots";
+const KEYS: usize = 20;
+
+/// Some values are short, one has several pieces of a response, and one has two blobs.
+fn value(key: usize) -> String {
+    let len = [500, 40_000, 1_200_000].get(key).copied().unwrap_or(3000);
+    format!("<{key:08}>").repeat(len / 10)
+}
+
+fn flags(cache_bytes: usize) -> Vec<String> {
+    vec![FLAG.to_owned(), format!("--value-cache-bytes={cache_bytes}")]
+}
+
+/// A cluster with all keys. Only its first member has them in files.
+async fn filled(members: usize, cache_bytes: usize) -> Cluster {
+    let mut cluster = Cluster::prepare(Settings { members, ..Settings::default() });
+    cluster.set_flags(0, &flags(cache_bytes));
+    for member in 1..members {
+        cluster.set_flags(member, &[format!("{FLAG}=false")]);
+    }
+    (0..members).for_each(|member| cluster.launch(member));
+    cluster.log(0).wait_for(0, "snapshots are incremental").await;
+    for key in 0..KEYS {
+        let (client, name, value) = (cluster.client(0), format!("k{key:02}"), value(key));
+        eventually("a write", || client.write(&name, &value)).await;
+    }
+    take_snapshot(&cluster).await;
+    cluster
+}
+
+async fn take_snapshot(cluster: &Cluster) {
+    let from = cluster.log(0).len();
+    cluster.client(0).defragment(pb::DefragmentRequest {}).await.unwrap();
+    cluster.log(0).wait_for(from, "erased").await;
+}
+
+async fn until(cluster: &Cluster, name: &str, is_met: impl Fn(usize) -> bool) {
+    let check = async || Some(metric(cluster, 0, name).await).filter(|it| !is_met(*it));
+    eventually(name, async || check().await.map_or(Ok(()), Err)).await;
+}
+
+/// The file that has the value of a key, and its offset.
+fn place_of(cluster: &Cluster, key: usize) -> (PathBuf, u64) {
+    let files = fs::read_dir(cluster.data_dir(0).join("snapshots")).unwrap().flatten();
+    let mut files = files.map(|it| it.path()).filter(|it| it.extension().unwrap() == "blobs");
+    let find = |path: PathBuf| {
+        let bytes = fs::read(&path).ok()?;
+        let offset = bytes.windows(10).position(|it| it == format!("<{key:08}>").as_bytes())?;
+        Some((path, offset as u64))
+    };
+    files.find_map(find).expect("a file has the value")
+}
+
+fn spoil(cluster: &Cluster, key: usize) -> String {
+    let (path, offset) = place_of(cluster, key);
+    OpenOptions::new().write(true).open(&path).unwrap().write_all_at(b"rot", offset + 20).unwrap();
+    format!("{} at {offset}", path.display())
+}
+
+fn all() -> pb::RangeRequest {
+    pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() }
+}
+
+async fn has_values(client: &Client) {
+    let found = eventually("a read", || client.range(all())).await.kvs;
+    assert!(found.iter().map(|kv| &kv.value[..]).eq((0..KEYS).map(|key| value(key).into_bytes())));
+}
+
+/// A transaction that compares the value of a key, and writes another if that holds.
+fn guarded(key: usize, result: CompareResult, operand: String) -> pb::TxnRequest {
+    let compare = pb::Compare {
+        key: format!("k{key:02}").into(),
+        result: result.into(),
+        target: CompareTarget::Value.into(),
+        target_union: Some(TargetUnion::Value(operand.into())),
+        ..Default::default()
+    };
+    let put = pb::PutRequest { key: "other".into(), ..Default::default() };
+    let success = vec![pb::RequestOp { request: Some(request_op::Request::RequestPut(put)) }];
+    pb::TxnRequest { compare: vec![compare], success, failure: Vec::new() }
+}
+
+fn from_the_start() -> pb::WatchCreateRequest {
+    let (key, range_end) = ("k".into(), "l".into());
+    pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision: 1,
+        prev_kv: true,
+        ..Default::default()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_cache_answers_as_one_with_its_values_in_memory() {
+    let cluster = filled(2, 0).await;
+    let (files, memory) = (cluster.client(0), cluster.client(1));
+    let kept = pb::PutRequest {
+        key: "k02".into(),
+        ignore_value: true,
+        prev_kv: true,
+        ..Default::default()
+    };
+    assert!(files.put(kept).await.unwrap().prev_kv.unwrap().value == value(2));
+    let (sort_target, sort_order) = (SortTarget::Value.into(), SortOrder::Descend.into());
+    for range in [all(), pb::RangeRequest { sort_target, sort_order, limit: 19, ..all() }] {
+        assert!(
+            files.range(range.clone()).await.unwrap().kvs == memory.range(range).await.unwrap().kvs
+        );
+    }
+    for (result, operand, holds) in [
+        (CompareResult::Equal, value(2), true),
+        (CompareResult::NotEqual, value(2).replace('2', "3"), true),
+        (CompareResult::Less, value(2) + "!", true),
+        (CompareResult::Greater, value(2), false),
+    ] {
+        assert_eq!(files.txn(guarded(2, result, operand)).await.unwrap().succeeded, holds);
+    }
+    let mut seen = Vec::new();
+    for client in [&files, &memory] {
+        let (mut watch, mut events) = (client.watch().await.unwrap(), Vec::new());
+        watch.create(from_the_start()).await;
+        while events.len() <= KEYS {
+            events.extend(watch.next().await.unwrap().events);
+        }
+        client.read("k").await.unwrap();
+        seen.push((events, client.hash_kv(pb::HashKvRequest::default()).await.unwrap().hash));
+    }
+    assert!(seen[0] == seen[1]);
+    let text = http(cluster.ports().client(0), "GET", "/console/member").await.unwrap().body;
+    assert!(text.contains("\"scrubbed\""), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counts_and_keys_read_no_file_and_neither_lists_nor_backups_flush_the_cache() {
+    let mut cluster = filled(1, 20_000).await;
+    cluster.kill(0).await;
+    cluster.restart(0).await;
+    let (client, reads) = (cluster.client(0), || metric(&cluster, 0, "raftd_value_reads_total "));
+    client.range(pb::RangeRequest { keys_only: true, ..all() }).await.unwrap();
+    client.range(pb::RangeRequest { count_only: true, ..all() }).await.unwrap();
+    assert!(client.txn(guarded(5, CompareResult::Equal, value(5))).await.unwrap().succeeded);
+    assert_eq!(reads().await, 0);
+    client.read("k05").await.unwrap();
+    has_values(&client).await;
+    client.backup().await.unwrap();
+    client.etcd_backup().await.unwrap();
+    let before = reads().await;
+    assert!(client.read("k05").await.unwrap() == Some(value(5)));
+    assert!(before > 3 * 10 && reads().await == before, "{before}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_hangs_stalls_only_its_readers_and_no_progress_overtakes_their_events() {
+    let cluster = filled(3, 0).await;
+    let (client, (path, _)) = (cluster.client(0), place_of(&cluster, 5));
+    let mut watch = client.watch().await.unwrap();
+    watch.create(pb::WatchCreateRequest { start_revision: 0, ..from_the_start() }).await;
+    // The opening of a pipe waits for its other end.
+    let pipe = cluster.dir().join("pipe");
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    fs::hard_link(&pipe, cluster.dir().join("link")).unwrap();
+    fs::rename(cluster.dir().join("link"), &path).unwrap();
+    let mut reads = pin!(futures_util::future::join_all((0..4).map(|_| client.read("k05"))));
+    let others = async {
+        until(&cluster, "raftd_value_reads_total ", |reads| reads >= 4).await;
+        let revision = client.write("k05", "new").await.unwrap();
+        watch.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+        for _ in 0..20 {
+            client.write("other", &value(99)).await.unwrap();
+            assert!(client.read("other").await.unwrap() == Some(value(99)));
+            client.range(pb::RangeRequest { keys_only: true, ..all() }).await.unwrap();
+        }
+        revision
+    };
+    let revision = tokio::select! {
+        revision = others => revision,
+        _ = &mut reads => panic!("the file does not hang"),
+    };
+    let _other_end = OpenOptions::new().read(true).write(true).open(pipe).unwrap();
+    assert!(reads.await.into_iter().all(|read| read.unwrap() == Some(value(5))));
+    let first = watch.next().await.unwrap().events.pop().expect("the event comes first");
+    assert!(first.kv.unwrap().mod_revision == revision && first.prev_kv.unwrap().value == value(5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rot_that_no_client_reads_and_files_lost_during_a_stop_come_back_from_a_peer() {
+    let mut cluster = filled(2, 0).await;
+    let place = spoil(&cluster, 7);
+    assert!(cluster.log(0).wait_for(0, "a file of values is damaged").await.contains(&place));
+    cluster.log(0).wait_for(0, "damaged values are repaired").await;
+
+    cluster.kill(0).await;
+    let files = fs::read_dir(cluster.data_dir(0).join("snapshots")).unwrap().flatten();
+    for file in files.filter(|it| it.path().extension().is_some_and(|it| it == "blobs")) {
+        fs::remove_file(file.path()).unwrap();
+    }
+    let from = cluster.log(0).len();
+    cluster.launch(0);
+    cluster.log(0).wait_for(from, "damaged values are repaired").await;
+    cluster.kill_all().await;
+    cluster.launch(0);
+    let client = cluster.client(0);
+    let found = eventually("a read", || client.read_all("k", true)).await.kvs;
+    assert!(found.len() == KEYS && found[2].value == value(2) && found[7].value == value(7));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_without_a_good_copy_is_an_error_that_names_it_until_it_is_replaced() {
+    let cluster = filled(1, 0).await;
+    let (client, place) = (cluster.client(0), spoil(&cluster, 7));
+    for error in [client.read("k07").await.unwrap_err(), client.range(all()).await.unwrap_err()] {
+        let is_named = error.message().contains(&place) && error.message().contains("\"k07\"");
+        assert!(error.code() == Code::Unavailable && is_named, "{error}");
+    }
+    assert!(cluster.log(0).wait_for(0, "key \\\"k07").await.contains(&place));
+    until(&cluster, "raftd_value_damaged ", |count| count == 1).await;
+    assert!(client.backup().await.is_err() && client.etcd_backup().await.is_err());
+    assert!(client.hash_kv(pb::HashKvRequest::default()).await.is_err());
+    let mut watch = client.watch().await.unwrap();
+    watch.create(from_the_start()).await;
+    while let Ok(response) = watch.next().await {
+        assert!(response.events.iter().all(|it| it.kv.as_ref().unwrap().key < "k07"));
+    }
+    assert!(client.txn(guarded(7, CompareResult::Equal, value(7))).await.unwrap().succeeded);
+    let built = metric(&cluster, 0, "etcd_disk_backend_snapshot_duration_seconds_count ").await;
+    take_snapshot(&cluster).await;
+    until(&cluster, "etcd_disk_backend_snapshot_duration_seconds_count ", |now| now > built).await;
+
+    let put = pb::PutRequest { key: "k07".into(), prev_kv: true, ..Default::default() };
+    let error = client.put(put).await.unwrap_err();
+    assert!(error.code() == Code::Unknown && error.message().contains("was applied"), "{error}");
+    let revision = client.write("k07", &value(7).replace('7', "8")).await.unwrap();
+    client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    until(&cluster, "raftd_value_damaged ", |count| count == 0).await;
+    assert!(client.status(pb::StatusRequest {}).await.unwrap().errors.is_empty());
+    client.backup().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_stops_instead_of_guessing_the_order_of_a_lost_value() {
+    let mut cluster = filled(1, 0).await;
+    let place = spoil(&cluster, 7);
+    let error = cluster.client(0).txn(guarded(7, CompareResult::Less, value(8))).await.unwrap_err();
+    assert_eq!(error.code(), Code::Unavailable, "{error}");
+    assert!(!raft_tests::ended(cluster.process(0)).await.success());
+    let line = cluster.log(0).wait_for(0, "a transaction compares it").await;
+    assert!(line.contains(&place) && line.contains("k07"), "{line}");
+    cluster.forget_ended();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_were_restored_with_and_without_files_form_one_cluster_without_an_alarm() {
+    let source = filled(1, 0).await;
+    let client = source.client(0);
+    for backup in [client.backup().await.unwrap(), client.etcd_backup().await.unwrap()] {
+        let flags = vec!["--corrupt-check-time=1s".to_owned()];
+        let mut cluster = Cluster::prepare(Settings { members: 2, flags, ..Settings::default() });
+        cluster.set_flags(0, &self::flags(0));
+        let file = cluster.dir().join("backup").display().to_string();
+        let restore = async |member| {
+            run(
+                &[vec!["restore".to_owned(), file.clone()], cluster.arguments(member)].concat(),
+                &[],
+            )
+            .await
+        };
+        fs::write(&file, &backup[..backup.len() - 1]).unwrap();
+        assert!(!restore(0).await.status.success() && !cluster.data_dir(0).exists());
+        fs::write(&file, backup).unwrap();
+        for member in 0..2 {
+            let restored = restore(member).await;
+            assert!(restored.status.success(), "{restored:?}");
+        }
+        place_of(&cluster, 2);
+        (0..2).for_each(|member| cluster.launch(member));
+        until_compared(&cluster).await;
+        for member in 0..2 {
+            has_values(&cluster.client(member)).await;
+            assert!(cluster.log(member).find("differs").is_none());
+        }
+    }
+}
+
+async fn until_compared(cluster: &Cluster) {
+    eventually("the member serves", async || cluster.client(0).read("k").await).await;
+    until(cluster, "etcd_mvcc_hash_rev_duration_seconds_count ", |count| count >= 4).await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn an_index_that_would_not_fit_refuses_writes_until_keys_are_deleted() {
+    let mut cluster = filled(1, 0).await;
+    let memory = metric(&cluster, 0, "raftd_index_max_bytes ").await / 2 * 3;
+    cluster.kill(0).await;
+    cluster.set_flags(0, &flags(memory - 30_000));
+    cluster.restart(0).await;
+    let (client, small) = (cluster.client(0), value(0));
+    let mut written = 0;
+    let error = loop {
+        let Err(error) = client.write(&format!("small{written}"), &small).await else {
+            written += 1;
+            continue;
+        };
+        break error;
+    };
+    let is_clear = error.message().contains("--value-cache-bytes");
+    assert!(error.code() == Code::ResourceExhausted && is_clear, "{error}");
+    assert!((10..30).contains(&written), "{written}");
+    let delete =
+        pb::DeleteRangeRequest { key: "s".into(), range_end: "t".into(), ..Default::default() };
+    let revision = client.delete_range(delete).await.unwrap().header.unwrap().revision;
+    // The member may have compacted it by itself.
+    _ = client.compact(pb::CompactionRequest { revision, physical: true }).await;
+    eventually("a write", || client.write("small", &small)).await;
+    has_values(&client).await;
+}
