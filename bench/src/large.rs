@@ -1,8 +1,9 @@
-//! `raft-bench large`: what a store of gigabytes writes, and how its members catch up.
+//! `raft-bench large`: what a store of gigabytes takes and writes, and how its members catch up.
 //!
 //! Each case has a cluster of its own, first of `raftd` and then of etcd. Values have 16 KiB of
 //! random bytes.
 
+mod memory;
 mod writer;
 
 use std::io;
@@ -27,9 +28,9 @@ use crate::progress::log_progress;
 use crate::report::{Figure, Report, Target};
 use crate::statistics::ratio;
 
-/// Compares stores of 3 to 8 GiB with those of etcd: writes to the disk, and catching up.
+/// Compares stores of 3 to 8 GiB with those of etcd: memory, writes to the disk, and catching up.
 ///
-/// Builds `raftd` and etcd if need be. Needs half an hour, 20 GiB of memory and 60 GiB of disk.
+/// Builds `raftd` and etcd if need be. Needs an hour, 20 GiB of memory and 60 GiB of disk.
 #[derive(Debug, Args)]
 pub(crate) struct Large {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
@@ -41,6 +42,10 @@ pub(crate) struct Large {
     /// Some of the cases only.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Case>,
+    /// With --flag=--incremental-snapshots: the MiB of a member, with its page cache, in the cases
+    /// memory and install. Setting it takes the right to make cgroups.
+    #[arg(long, default_value_t = 1536)]
+    memory_mib: u64,
     #[command(flatten)]
     setup: Setup,
 }
@@ -55,6 +60,12 @@ enum Case {
     Killed,
     /// One member has 6 GiB. A second joins: without writes, and then beside 24 MB a second.
     Join,
+    /// One member is filled to 8 GiB, read, backed up and killed.
+    Memory,
+    /// A second member installs 8 GiB, and a backup of them is restored.
+    Install,
+    /// Of three members with 1 GiB, the leader has files of values that do not answer.
+    Hung,
 }
 
 /// A member that takes longer to catch up counts as one that took this long.
@@ -89,25 +100,41 @@ impl Large {
         program: &Path,
     ) -> Result<Vec<Figure>, BenchError> {
         let (count, store) = match case {
-            Case::Overwrites => (1, self.bytes(8 << 10)),
+            Case::Overwrites | Case::Memory | Case::Install => (1, self.bytes(8 << 10)),
             Case::Absent => (3, self.bytes(3 << 10)),
             Case::Killed => (2, self.bytes(3 << 10)),
             Case::Join => (1, self.bytes(6 << 10)),
+            Case::Hung => (3, self.bytes(1 << 10)),
         };
         log_progress(&format!("{name}: {case:?}, writing {} MiB", store >> 20));
         let dir = &self.setup.dir;
         // etcd adds no member in the first five seconds otherwise.
         let flags = |_: &Members| vec!["--strict-reconfig-check=false".to_owned()];
         let mut members = Members::start_with(name, program, dir, count, flags).await?;
+        let has_files =
+            name == "raftd" && self.setup.flag.iter().any(|it| it.contains("incremental"));
+        if has_files && matches!(case, Case::Memory | Case::Install) {
+            let is_set = (0..2).all(|place| members.limit_memory(place, self.memory_mib << 20));
+            log_progress(if is_set {
+                "memory is limited"
+            } else {
+                "memory cannot be limited here"
+            });
+            members.restart(0).await?;
+            members.wait().await?;
+        }
         let leader = members.leader().await?.place;
         let channel = members.channel(leader).await.map_err(BenchError::server("serve"))?;
-        let writer = Writer::fill(channel, store).await?;
+        let writer = Writer::fill(channel, if case == Case::Memory { 0 } else { store }).await?;
         log_progress(&format!("{name}: measuring"));
         let figures = match case {
             Case::Overwrites => overwrites(&members, &writer, store).await?,
             Case::Absent => self.absent(&mut members, &writer, leader).await?,
             Case::Killed => killed(&mut members, &writer, leader, store).await?,
             Case::Join => join(&mut members, &writer, store).await?,
+            Case::Memory => memory::alone(&mut members, &writer, store).await?,
+            Case::Install => memory::install(&mut members, has_files).await?,
+            Case::Hung => memory::hung(&members, leader, store).await?,
         };
         Ok(figures
             .into_iter()

@@ -4,7 +4,9 @@
 //! `Members` is dropped.
 
 mod certificates;
+mod memory_limit;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
@@ -23,6 +25,7 @@ use rustix::fs::{fstat, major, minor, syncfs};
 use tempfile::TempDir;
 use tokio::time::interval;
 
+use self::memory_limit::MemoryLimit;
 use crate::clock::now;
 use crate::connection::{Connection, Dial};
 use crate::error::BenchError;
@@ -129,6 +132,8 @@ pub(crate) struct Members {
     pub(crate) tls: SocketAddr,
     /// Set if all ports have TLS.
     keyrings: Option<certificates::Keyrings>,
+    /// The limits of some members, by their places.
+    limits: BTreeMap<usize, MemoryLimit>,
     /// The ports and the directory. This field is last, so it is dropped after the processes.
     leased: (Ports, TempDir),
 }
@@ -202,6 +207,7 @@ impl Members {
             processes,
             tls: (Ipv4Addr::LOCALHOST, ports.proxy(0)).into(),
             keyrings: None,
+            limits: BTreeMap::new(),
             leased: (ports, directory),
         })
     }
@@ -248,8 +254,23 @@ impl Members {
         removed.await.map(drop).map_err(BenchError::server("remove a member"))
     }
 
+    /// Limits the memory of a member from its next start on. Returns whether the machine allows it.
+    pub(crate) fn limit_memory(&mut self, place: usize, bytes: u64) -> bool {
+        MemoryLimit::new(bytes).map(|limit| self.limits.insert(place, limit)).is_ok()
+    }
+
+    /// The program, under the limit of the member at this place.
+    pub(crate) fn command(&self, place: usize) -> Command {
+        let limit = self.limits.get(&place);
+        limit.map_or_else(|| Command::new(&self.program), |limit| limit.command(&self.program))
+    }
+
+    pub(crate) fn data_dir(&self, place: usize) -> &Path {
+        &self.processes.members[place].data_dir
+    }
+
     fn launch(&mut self, place: usize) -> Result<(), BenchError> {
-        let started = self.processes.start(place, Command::new(&self.program), log_progress);
+        let started = self.processes.start(place, self.command(place), log_progress);
         started.map_err(BenchError::io("start", &self.program))
     }
 
@@ -373,7 +394,7 @@ impl Members {
 
     /// Returns the space that the files of a member take.
     pub(crate) fn disk_bytes(&self, place: usize) -> u64 {
-        space_below(&self.processes.members[place].data_dir)
+        space_below(self.data_dir(place))
     }
 
     /// Returns the resident memory of all members together.

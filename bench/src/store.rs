@@ -5,7 +5,7 @@
 //! * Clients put at a steady rate while something happens to the store. The latency of a put counts
 //!   from its due time.
 
-mod backups;
+pub(crate) mod backups;
 mod clients;
 mod watchers;
 

@@ -14,7 +14,7 @@ use crate::clock::now;
 use crate::error::BenchError;
 use crate::payloads::{Values, random};
 
-const VALUE_BYTES: usize = 16 << 10;
+pub(super) const VALUE_BYTES: usize = 16 << 10;
 
 /// The most puts at a time.
 const CALLS_MAX: usize = 64;
@@ -33,8 +33,12 @@ impl Writer {
     /// Writes each key of a store of this size once.
     pub(super) async fn fill(channel: Channel, bytes: u64) -> Result<Self, BenchError> {
         let it = Self { kv: KvClient::new(channel), values: Values::random(), puts: Cell::new(0) };
-        it.write(0..bytes / VALUE_BYTES as u64, None).await?;
-        Ok(it)
+        it.grow(bytes).await.map(|()| it)
+    }
+
+    /// Writes this many bytes to new keys, in a store that was only filled so far.
+    pub(super) async fn grow(&self, bytes: u64) -> Result<(), BenchError> {
+        self.write(self.puts.get()..self.puts.get() + bytes / VALUE_BYTES as u64, None).await
     }
 
     pub(super) const fn written_bytes(&self) -> u64 {
@@ -82,7 +86,7 @@ impl Writer {
                 if calls.len() >= CALLS_MAX {
                     calls.join_next().await.transpose()?.transpose()?;
                 }
-                let key = format!("/registry/objects/{key:012}").into();
+                let key = key_of(key).into();
                 let value = self.values.take(VALUE_BYTES, &mut state);
                 self.puts.set(self.puts.get() + 1);
                 let compacts = self.puts.get().is_multiple_of(COMPACTION_PUTS);
@@ -93,6 +97,10 @@ impl Writer {
         };
         written.await.map_err(BenchError::server("take all writes"))
     }
+}
+
+pub(super) fn key_of(number: u64) -> String {
+    format!("/registry/objects/{number:012}")
 }
 
 async fn call(mut kv: KvClient<Channel>, put: PutRequest, compacts: bool) -> io::Result<()> {

@@ -13,7 +13,7 @@ use crate::wire::{PREFIX_BYTES, bytes_of};
 
 /// Receives a backup on a thread of its own, so that it delays no other client. Without a path,
 /// the backup is dropped.
-pub(super) async fn save(members: &Members, path: Option<&Path>) -> io::Result<Duration> {
+pub(crate) async fn save(members: &Members, path: Option<&Path>) -> io::Result<Duration> {
     let (dial, path) = (members.dial(0), path.map(Path::to_owned));
     let saved = tokio::task::spawn_blocking(move || {
         let mut file = path.map(File::create).transpose()?;
@@ -44,15 +44,18 @@ fn end_of_message(received: &[u8]) -> Option<usize> {
     Some(PREFIX_BYTES + u32::from_be_bytes(len) as usize).filter(|end| *end <= received.len())
 }
 
+pub(crate) fn add_restore_arguments(command: &mut Command, file: &Path) {
+    command.arg("restore").arg(file).arg("--data-dir").arg(file.with_extension("restored"));
+    command.args(["--name=a", "--initial-cluster-token=restored"]);
+    command.arg("--initial-cluster=a=http://127.0.0.1:2380");
+    command.arg("--initial-advertise-peer-urls=http://127.0.0.1:2380");
+}
+
 /// Restores a backup into a directory beside it, and returns the time until that is durable.
 pub(super) fn restore(name: &str, program: &Path, file: &Path) -> Result<Duration, BenchError> {
     let mut command =
         Command::new(if name == ETCD { program.with_file_name("etcdutl") } else { program.into() });
-    command.args((name == ETCD).then_some("snapshot")).arg("restore").arg(file);
-    command.arg("--data-dir").arg(file.with_extension("restored"));
-    command.args(["--name=a", "--initial-cluster-token=restored"]);
-    command.arg("--initial-cluster=a=http://127.0.0.1:2380");
-    command.arg("--initial-advertise-peer-urls=http://127.0.0.1:2380");
+    add_restore_arguments(command.args((name == ETCD).then_some("snapshot")), file);
     let mut restore = || {
         let file = File::open(file)?;
         rustix::fs::syncfs(&file)?;
