@@ -220,6 +220,24 @@ groups:
           summary: "snapshots fail at {{ $labels.instance }}"
           description: "Without snapshots the log grows until the disk is full. The log of the member has the reason."
 
+      - alert: RaftdValuesDamaged
+        expr: raftd_value_damaged > 0 or increase(raftd_value_repairs_total[1h]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged values on its disk"
+          description: "Check the disk. The log of the member names the files, and the keys that no other member could repair."
+
+      - alert: RaftdIndexNearlyFull
+        expr: raftd_index_bytes / raftd_index_max_bytes > 0.9
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the index of {{ $labels.instance }} is near the limit of its memory"
+          description: "Writes are refused at the limit. Delete keys and compact the history, or give the members more memory."
+
       - alert: RaftdBackupsLag
         expr: raftd_backup_lag_seconds > 60 or increase(raftd_backup_failures_total[10m]) > 20
         for: 5m
