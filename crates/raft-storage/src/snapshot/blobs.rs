@@ -18,7 +18,6 @@ mod store;
 mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::RandomState;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -80,11 +79,13 @@ struct Stock {
     purge: Option<Purge>,
 }
 
+/// An id is a cryptographic hash already. With few steps on top, the CPU waits for the memory of
+/// many lookups at once.
 #[expect(
     clippy::disallowed_types,
     reason = "each snapshot looks up millions of ids, and what leaves the map is sorted"
 )]
-type Places = std::collections::HashMap<BlobId, Place, RandomState>;
+type Places = std::collections::HashMap<BlobId, Place, rustc_hash::FxBuildHasher>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {

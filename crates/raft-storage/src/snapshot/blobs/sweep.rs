@@ -5,7 +5,7 @@
 //! copies the blobs of the emptiest into a new file, and removes them once that is durable. It must
 //! not run beside a build of its group, whose list is not complete, nor while a list is pinned.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -200,7 +200,7 @@ impl Blobs {
         }
         // A tight disk gets each copy in a file of its own, which would join nothing.
         let full_bytes = if self.is_tight() { 0 } else { self.file_bytes() };
-        let has_more = self.copy(group, to_copy(alive, full_bytes, purge.is_some()))?;
+        let has_more = self.copy(group, &to_copy(alive, full_bytes, purge.is_some()))?;
         if ends_purge && !has_more {
             if has_suspects {
                 let text = "a file with a damaged blob cannot be copied; write an entry, so that \
@@ -215,17 +215,24 @@ impl Blobs {
     }
 
     /// Copies the blobs of the first few files, and removes those. Returns whether more are left.
-    fn copy(self: &Arc<Self>, group: GroupId, chosen: Vec<Usage>) -> Result<bool, SnapshotError> {
+    fn copy(self: &Arc<Self>, group: GroupId, chosen: &[Usage]) -> Result<bool, SnapshotError> {
         let (mut writer, mut reader) = (BlobWriter::new(self, group), BlobReader::new(group));
         let close = |writer: &mut BlobWriter, emptied: &mut Vec<Usage>| {
             writer.close()?;
             emptied.drain(..).try_for_each(|usage| self.remove_file(group, &usage))
         };
         let (mut emptied, mut buffer, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let mut chosen = chosen.into_iter();
-        while bytes < FILES_PER_CALL * self.file_bytes()
-            && let Some(usage) = chosen.next()
-        {
+        let fits = |usage: &&Usage| {
+            bytes += usage.live;
+            bytes - usage.live < FILES_PER_CALL * self.file_bytes()
+        };
+        let files: BTreeSet<_> = chosen.iter().take_while(fits).map(|usage| usage.file).collect();
+        if files.is_empty() {
+            return Ok(false);
+        }
+        // This passes over all blobs of the group, which is too much for each small file.
+        let blobs = self.with(group, |stock| stock.in_files(|file| files.contains(&file)));
+        for &usage in &chosen[..files.len()] {
             if self.is_tight() {
                 close(&mut writer, &mut emptied)?;
             }
@@ -235,7 +242,8 @@ impl Blobs {
                     format!("no space to copy {bytes} bytes of {}; free some", path.display());
                 return Err(SnapshotError::Io(text));
             }
-            for (_, id) in self.with(group, |stock| stock.in_files(|file| file == usage.file)) {
+            let first = blobs.partition_point(|(place, _)| place.file < usage.file);
+            for &(_, id) in blobs[first..].iter().take_while(|(it, _)| it.file == usage.file) {
                 if writer.is_full() {
                     close(&mut writer, &mut emptied)?;
                 }
@@ -244,10 +252,9 @@ impl Blobs {
                 writer.push(id, &buffer)?;
             }
             emptied.push(usage);
-            bytes += usage.live;
         }
         close(&mut writer, &mut emptied)?;
-        Ok(chosen.next().is_some())
+        Ok(chosen.len() > files.len())
     }
 
     fn free_bytes(&self) -> u64 {
