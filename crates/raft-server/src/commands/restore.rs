@@ -10,7 +10,7 @@
 //!   decoded, the directory has only files of values and a marker, which keeps a member from
 //!   serving an interrupted restore. Everything is durable before the result is printed.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -36,6 +36,7 @@ use crate::commands::progress::Progress;
 use crate::commands::serve::raft_config;
 use crate::config::go_flags::{Flag, Kind, Parsed};
 use crate::config::ids::{self, MemberId};
+use crate::config::memory::Memory;
 use crate::config::{ClusterState, Config, ConfigError};
 use crate::member::join::MemberIdentity;
 use crate::member::marker::{self, RESTORING};
@@ -253,6 +254,16 @@ const NEEDED: [(&str, &str); 5] = [
 pub fn run(options: &RestoreOptions) -> ExitCode {
     for warning in &options.config.warnings {
         _ = writeln!(io::stderr(), "raftd restore: warning: {warning}");
+    }
+    let bytes = fs::metadata(&options.file).map_or(0, |it| it.len());
+    if !options.config.has_incremental_snapshots
+        && let Some(memory) = Memory::of_process().bytes().filter(|memory| bytes > memory / 2)
+    {
+        _ = writeln!(
+            io::stderr(),
+            "raftd restore: warning: the backup has {bytes} bytes, and the memory {memory}; with \
+             --incremental-snapshots, its large values need not fit into that"
+        );
     }
     let _progress = Progress::of("restore");
     let failure = match restore(options) {
@@ -487,7 +498,7 @@ fn write_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
         })?;
     }
     let _loading = Loading::begin();
-    let Source { machine, origin, mut hash, mut notes } = read_marked(options)?;
+    let (Source { machine, origin, mut hash, mut notes }, _lock) = read_marked(options)?;
     if options.is_for_mirror {
         machine.mirror.begin(&machine.store);
         // A member that was restored without the flag has another state, and must not join.
@@ -538,19 +549,24 @@ struct Source {
     notes: Vec<String>,
 }
 
-/// Marks the data directory, and reads the backup. A refusal leaves the directory as it was.
-fn read_marked(options: &RestoreOptions) -> Result<Source, RestoreError> {
+/// Locks and marks the data directory, and reads the backup. A refusal leaves the directory as it
+/// was.
+fn read_marked(options: &RestoreOptions) -> Result<(Source, File), RestoreError> {
     let directory = &options.config.data_dir;
-    let (made, was_marked) = (missing(directory), directory.join(RESTORING).exists());
-    let parent = directory.parent().unwrap_or(directory);
-    fs::create_dir_all(parent)
-        .and_then(|()| fs::DirBuilder::new().recursive(true).mode(0o700).create(directory))
-        .and_then(|()| marker::write(directory, RESTORING, true))
+    let failed = |error| RestoreError::Directory { directory: directory.clone(), error };
+    let made = missing(directory);
+    let lock = lock(directory).map_err(failed)?;
+    // Another restore may have ended since the first check.
+    check_empty(directory)?;
+    let was_marked = directory.join(RESTORING).exists();
+    marker::write(directory, RESTORING, true)
         .and_then(|()| made.iter().try_for_each(|made| File::open(made.join(".."))?.sync_all()))
-        .map_err(|error| RestoreError::Directory { directory: directory.clone(), error })?;
+        .map_err(failed)?;
     let snapshots = directory.join(SNAPSHOTS);
+    // A member that was starting may have missed the marker, and some file systems have no locks.
+    let remove_values = || has_only_values(directory).then(|| fs::remove_dir_all(&snapshots));
     // An interrupted restore may have left values.
-    _ = fs::remove_dir_all(&snapshots);
+    remove_values();
     let files = options.config.has_incremental_snapshots.then(|| Files::of_member(&snapshots));
     let read =
         files.transpose().map_err(Into::into).and_then(|files| read(options, files.as_ref()));
@@ -564,14 +580,25 @@ fn read_marked(options: &RestoreOptions) -> Result<Source, RestoreError> {
         is_bumped.then_some(source).ok_or(RestoreError::Revision)
     });
     if source.is_err() {
-        _ = fs::remove_dir_all(&snapshots);
+        remove_values();
     }
     if source.is_err() && !was_marked {
         // The refusal is the error to report.
         _ = marker::write(directory, RESTORING, false)
             .and_then(|()| made.iter().try_for_each(fs::remove_dir));
     }
-    source
+    Ok((source?, lock))
+}
+
+/// Creates a directory, and keeps other restores out of it while the result exists.
+fn lock(directory: &Path) -> io::Result<File> {
+    fs::create_dir_all(directory.parent().unwrap_or(directory))?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let lock = File::open(directory)?;
+    if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+        return Err(io::Error::other("another restore is writing it; wait for that, or stop it"));
+    }
+    Ok(lock)
 }
 
 /// Verifies and reads all of the backup.

@@ -211,6 +211,19 @@ fn a_directory_that_is_not_empty_is_refused() {
 
 /// The log lies where the member will look for it. A directory with the log of another is refused.
 #[test]
+fn a_second_restore_neither_runs_beside_the_first_nor_removes_what_that_has_written() {
+    let directory = TempDir::new().unwrap();
+    fs::write(directory.path().join("backup"), sound()).unwrap();
+    let options = RestoreOptions::parse(&words(&directory, 1, &[]), &[]).unwrap();
+    let first = read_marked(&options).unwrap();
+    assert!(restore(&options).unwrap_err().to_string().contains("another restore is writing it"));
+    drop(first);
+    restore(&options).unwrap();
+    assert!(matches!(read_marked(&options), Err(RestoreError::NotEmpty { .. })));
+    found_in(&directory, 1);
+}
+
+#[test]
 fn the_log_of_a_restored_member_may_have_a_directory_of_its_own() {
     let directory = tempfile::tempdir().unwrap();
     let log = directory.path().join("log");
