@@ -31,10 +31,16 @@ impl Files {
         SnapshotManager::open(snapshots).map(Self::new)
     }
 
-    /// Files in `TMPDIR`; `None` if memory has more room than that.
+    /// Files in `TMPDIR`, or else in `/var/tmp`, because `/tmp` is often memory; `None` if memory
+    /// has more room than that.
     pub(super) fn temporary() -> Option<Self> {
-        let directory = std::env::temp_dir();
-        let free_bytes = tempfile::tempfile().and_then(|_| RealDisk.free_bytes(&directory)).ok()?;
+        let room = |directory: PathBuf| {
+            tempfile::tempfile_in(&directory).ok()?;
+            Some((RealDisk.free_bytes(&directory).ok()?, directory))
+        };
+        let usual = std::env::var_os("TMPDIR").is_none().then(|| "/var/tmp".into());
+        let (free_bytes, directory) =
+            usual.into_iter().chain([std::env::temp_dir()]).filter_map(room).max()?;
         if Memory::of_process().bytes().is_some_and(|memory| memory >= free_bytes) {
             return None;
         }
@@ -72,7 +78,8 @@ impl Disk for Unnamed {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         if mode == OpenMode::Create {
-            self.0.lock().insert(path.into(), Arc::new(tempfile::tempfile()?));
+            let file = tempfile::tempfile_in(path.parent().unwrap_or(path))?;
+            self.0.lock().insert(path.into(), Arc::new(file));
         }
         Ok(Box::new(UnnamedFile(self.0.lock().get(path).cloned().ok_or(io::ErrorKind::NotFound)?)))
     }
