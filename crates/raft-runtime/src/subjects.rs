@@ -99,7 +99,7 @@ pub mod persistence {
         Refounded, SnapshotCompression, SnapshotManager, Storage, StorageError, SyncMode, inspect,
     };
 
-    pub use crate::node::open::{bootstrap, force_new_cluster};
+    pub use crate::node::open::{bootstrap, force_new_cluster, force_new_cluster_with};
 }
 
 /// The names of earlier versions, for programs that use them.

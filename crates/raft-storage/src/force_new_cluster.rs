@@ -77,6 +77,18 @@ pub fn force_new_cluster(
     identity: Identity,
     term: Term,
 ) -> Result<NewCluster, ForceNewClusterError> {
+    force_new_cluster_with(source, target, identity, term, false)
+}
+
+/// As [`force_new_cluster`]. A state machine that holds its blobs can start without some.
+#[doc(hidden)]
+pub fn force_new_cluster_with(
+    source: &mut dyn Storage,
+    target: &mut dyn Storage,
+    identity: Identity,
+    term: Term,
+    accepts_lost_blobs: bool,
+) -> Result<NewCluster, ForceNewClusterError> {
     if let Some(disk) = target.identity() {
         return Err(ForceNewClusterError::NotBlank { disk });
     }
@@ -111,7 +123,9 @@ pub fn force_new_cluster(
     }
     let snapshot = restored.snapshot.as_ref();
     let base = match snapshot {
-        Some(snapshot) => Base::Installed(copy_snapshot(source, target, snapshot, &alone)?),
+        Some(snapshot) => {
+            Base::Installed(copy_snapshot(source, target, snapshot, &alone, accepts_lost_blobs)?)
+        }
         None => Base::Created(alone.clone()),
     };
     let first = snapshot.map_or(restored.base, |snapshot| snapshot.last_included);
@@ -130,11 +144,19 @@ fn copy_snapshot(
     target: &dyn Storage,
     snapshot: &SnapshotMeta,
     alone: &Membership,
+    accepts_lost_blobs: bool,
 ) -> Result<SnapshotMeta, ForceNewClusterError> {
     let from = source.snapshots().map(Arc::new).map_err(ForceNewClusterError::Snapshot)?;
-    let mut data =
-        from.open_source(GroupId::ZERO, snapshot.id).map_err(ForceNewClusterError::Snapshot)?;
     let to = target.snapshots().map_err(ForceNewClusterError::Snapshot)?;
+    let data = if accepts_lost_blobs {
+        from.accept_lost_blobs();
+        to.accept_lost_blobs();
+        // It opens a snapshot whose files are missing too, and gives its blobs as parts.
+        from.open_without_blobs(GroupId::ZERO, snapshot)
+    } else {
+        from.open_source(GroupId::ZERO, snapshot.id)
+    };
+    let mut data = data.map_err(ForceNewClusterError::Snapshot)?;
     let membership = alone.clone().brought_by(snapshot.membership.id());
     let copied = to.build_of(GroupId::ZERO, snapshot.last_included, &membership, &mut *data);
     copied.map_err(ForceNewClusterError::Snapshot)

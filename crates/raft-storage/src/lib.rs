@@ -99,7 +99,9 @@ pub mod inspect {
     pub use crate::file::inspect::{Inspection, Item, dump, owner, verify};
 }
 
-pub use self::force_new_cluster::{ForceNewClusterError, NewCluster, force_new_cluster};
+pub use self::force_new_cluster::{
+    ForceNewClusterError, NewCluster, force_new_cluster, force_new_cluster_with,
+};
 pub use self::identify::{IdentifyError, identify};
 pub use self::log_state::LogState;
 pub use self::memory::MemoryStorage;

@@ -91,6 +91,8 @@ struct State {
     damaged: BTreeMap<String, String>,
     /// The blobs of snapshots that were found damaged, which stay while a log names them.
     damaged_lists: BTreeMap<(GroupId, SnapshotId), Option<Arc<BlobList>>>,
+    /// Whether a build may name any blob that it cannot read, because it copies a damaged disk.
+    accepts_lost_blobs: bool,
     /// The groups that have old files which could not be removed.
     unremoved: BTreeSet<GroupId>,
     /// The progress of the last fetch of each group.

@@ -184,9 +184,22 @@ pub fn force_new_cluster(
     cluster: ClusterId,
     term: Term,
 ) -> Result<Refounded, StartError> {
+    force_new_cluster_with(source, target, cluster, term, false)
+}
+
+/// As [`force_new_cluster`]. A state machine that holds its blobs can start without some.
+#[doc(hidden)]
+pub fn force_new_cluster_with(
+    source: &mut dyn Storage,
+    target: &mut dyn Storage,
+    cluster: ClusterId,
+    term: Term,
+    accepts_lost_blobs: bool,
+) -> Result<Refounded, StartError> {
     let Some(old) = source.identity() else { return Err(StartError::Missing("survivor")) };
     let peer = Peer { node: old.peer.node, incarnation: new_incarnation()? };
-    raft_storage::force_new_cluster(source, target, Identity { cluster, peer }, term)
+    let identity = Identity { cluster, peer };
+    raft_storage::force_new_cluster_with(source, target, identity, term, accepts_lost_blobs)
         .map_err(|error| StartError::Refound(Box::new(error)))
 }
 

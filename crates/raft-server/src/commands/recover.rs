@@ -72,6 +72,9 @@ those members instead; if a backup is newer than the survivors, use 'raftd resto
         a file RECOVERED, which prevents raftd from starting with it.
   --peer-cert-file, --peer-key-file, --peer-trusted-ca-file
         The same as for raftd, if peers use TLS: all three.
+  --accept-damaged-values
+        Recover although files of values are damaged. Start the member with --incremental-snapshots:
+        it names the keys, which have to be written or deleted before others can join.
   --json
         Print the result as JSON.
   --unsafe-forget-lost-members
@@ -87,6 +90,8 @@ pub struct RecoverOptions {
     pub data_dir: PathBuf,
     /// The TLS settings for connections to other members.
     pub protection: Protection,
+    /// Whether values that cannot be read are left out.
+    pub accepts_damage: bool,
     /// The task.
     pub task: Task,
 }
@@ -111,7 +116,7 @@ pub enum Task {
     },
 }
 
-const FLAGS: [Flag; 9] = [
+const FLAGS: [Flag; 10] = [
     Flag { name: "data-dir", kind: Kind::Value, example: "/var/lib/raftd/n1" },
     Flag { name: "survivors", kind: Kind::List, example: "n2.report,n3.report" },
     Flag { name: "lost", kind: Kind::List, example: "91bc3c398fb3c146" },
@@ -119,6 +124,7 @@ const FLAGS: [Flag; 9] = [
     Flag { name: "peer-cert-file", kind: Kind::Value, example: "/etc/raftd/peer.crt" },
     Flag { name: "peer-key-file", kind: Kind::Value, example: "/etc/raftd/peer.key" },
     Flag { name: "peer-trusted-ca-file", kind: Kind::Value, example: "/etc/raftd/peer-ca.crt" },
+    Flag { name: "accept-damaged-values", kind: Kind::Switch, example: "true" },
     Flag { name: "json", kind: Kind::Switch, example: "true" },
     Flag { name: "unsafe-forget-lost-members", kind: Kind::Switch, example: "true" },
 ];
@@ -191,7 +197,12 @@ impl RecoverOptions {
                 is_act: parsed.is_on("unsafe-forget-lost-members"),
             }
         };
-        Ok(Self { data_dir, protection, task })
+        Ok(Self {
+            data_dir,
+            protection,
+            accepts_damage: parsed.is_on("accept-damaged-values"),
+            task,
+        })
     }
 }
 
@@ -402,7 +413,7 @@ fn compare_and_act(
     options: &RecoverOptions,
     owner: Option<Owner>,
 ) -> Result<CommandOutput, RecoverError> {
-    let RecoverOptions { data_dir, protection, task } = options;
+    let RecoverOptions { data_dir, protection, accepts_damage, task } = options;
     let Task::Recover { survivors, lost, to, is_json, is_act } = task else {
         return survey(data_dir);
     };
@@ -410,7 +421,8 @@ fn compare_and_act(
     if let Some(fence) = fence(data_dir)?.filter(|fence| fence.into.exists()) {
         return Err(RecoverError::Fenced { directory: data_dir.clone(), fence });
     }
-    let mut source = open(data_dir)?;
+    let _progress = super::progress::Progress::of("recover");
+    let mut source = open(data_dir, *accepts_damage)?;
     // Read it again, now that the directory is locked and cannot change.
     let report = survey_directory(data_dir)?;
     let log = report
@@ -440,9 +452,15 @@ fn compare_and_act(
         let to = std::path::absolute(to);
         let to = to.map_err(|error| RecoverError::Io { path: data_dir.clone(), error })?;
         let now = clock::unix_seconds();
-        let plan = Plan { from: &from, to: &to, term: found.term, now, compared };
+        let plan = Plan {
+            from: &from,
+            to: &to,
+            term: found.term,
+            now,
+            compared,
+            accepts_damage: *accepts_damage,
+        };
         let made = missing(&to);
-        let _progress = super::progress::Progress::of("recover");
         let done = act(&mut source, &plan)?;
         give(owner, &to, &made);
         Some(done)
@@ -460,7 +478,7 @@ fn compare_and_act(
 
 /// Locks and opens a survivor, and reads the snapshot that its log begins after: the log was read
 /// when it was opened.
-fn open(directory: &Path) -> Result<FileStorage, RecoverError> {
+fn open(directory: &Path, accepts_damage: bool) -> Result<FileStorage, RecoverError> {
     let damaged = |error: &dyn std::error::Error| RecoverError::Damaged {
         directory: directory.into(),
         damage: chain(error),
@@ -473,13 +491,21 @@ fn open(directory: &Path) -> Result<FileStorage, RecoverError> {
     })?;
     let restored = source.restore(GroupId::ZERO).map_err(|error| damaged(&error))?;
     if let Some(snapshot) = restored.snapshot {
-        let read = || {
+        let read = |has_values| {
             let manager = Arc::new(source.snapshots()?);
-            let mut data = manager.open_source(GroupId::ZERO, snapshot.id)?;
+            let mut data = if has_values {
+                manager.open_source(GroupId::ZERO, snapshot.id)?
+            } else {
+                manager.open_without_blobs(GroupId::ZERO, &snapshot)?
+            };
             while data.next_chunk()?.is_some() {}
-            Ok(())
+            Ok::<_, SnapshotError>(())
         };
-        read().map_err(|error: SnapshotError| damaged(&error))?;
+        read(!accepts_damage).map_err(|error| {
+            let remedy = "; --accept-damaged-values leaves out the values that cannot be read";
+            let damage = chain(&error) + if read(false).is_ok() { remedy } else { "" };
+            RecoverError::Damaged { directory: directory.into(), damage }
+        })?;
     }
     Ok(source)
 }

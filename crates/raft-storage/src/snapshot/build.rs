@@ -43,6 +43,10 @@ impl SnapshotManager {
         self.build_of(group, capture.last_included(), capture.membership(), source)
     }
 
+    pub(crate) fn accept_lost_blobs(&self) {
+        self.state().accepts_lost_blobs = true;
+    }
+
     /// As [`build`](Self::build), for any entry and membership.
     pub(crate) fn build_of(
         &self,
@@ -129,6 +133,7 @@ impl SnapshotManager {
             if !blobs.has(id) {
                 match read_blob(blob) {
                     Ok(bytes) => blobs.push(id, &bytes)?,
+                    Err(_) if self.state().accepts_lost_blobs => {}
                     Err(error) if self.blobs.is_held(group) => drop(unreadable.insert(id, error)),
                     Err(error) => return Err(error),
                 }

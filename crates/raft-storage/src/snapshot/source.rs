@@ -218,8 +218,9 @@ impl SnapshotSource for Source {
             Some(Next::Bytes(bytes)) => Some(SnapshotPart::Bytes(bytes)),
             Some(Next::Blob(id, since)) => {
                 let mut bytes = Vec::new();
-                self.read_blob(id, &mut bytes)?;
-                Some(SnapshotPart::Blob(Blob::new(id, since, || Ok(bytes.into()))))
+                let read = self.read_blob(id, &mut bytes).map(|()| bytes.into());
+                let read = if self.manager.state().accepts_lost_blobs { read } else { Ok(read?) };
+                Some(SnapshotPart::Blob(Blob::new(id, since, || read)))
             }
         })
     }
