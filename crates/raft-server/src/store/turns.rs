@@ -29,6 +29,10 @@ pub(crate) enum Work {
     Hash,
     /// Reads of values from files.
     Load,
+    /// So many bytes from files, until their client takes them.
+    Loaded(usize),
+    /// Reads of values for a peer, which must not wait for requests that wait for that peer.
+    Copy,
     /// A read that compares or sorts by values from files.
     Order,
     /// The renewal of a lease.
@@ -45,6 +49,8 @@ pub(crate) struct Turns {
     scans: Arc<Semaphore>,
     hashes: Arc<Semaphore>,
     loads: Arc<Semaphore>,
+    loaded: Arc<Semaphore>,
+    copies: Arc<Semaphore>,
     orders: Arc<Semaphore>,
     renewals: Arc<Semaphore>,
     light_writes: Arc<Semaphore>,
@@ -75,6 +81,8 @@ impl Turns {
             scans: queue(threads),
             hashes: queue(1),
             loads: queue(threads * LOADS_PER_THREAD),
+            loaded: queue(threads * LOADED_BYTES_PER_THREAD as usize),
+            copies: queue(threads),
             orders: queue(threads.min(2)),
             renewals: queue(threads * RENEWALS_PER_THREAD),
             light_writes: queue(WEIGHT_MAX as usize),
@@ -113,6 +121,10 @@ impl Turns {
             Work::Read(_) => (&self.heavy_reads, 1),
             Work::Scan => (&self.scans, 1),
             Work::Load => (&self.loads, 1),
+            Work::Loaded(len) => {
+                (&self.loaded, u32::try_from(len).unwrap_or(u32::MAX).min(LOADED_BYTES_PER_THREAD))
+            }
+            Work::Copy => (&self.copies, 1),
             Work::Order => (&self.orders, 1),
             Work::Renewal => (&self.renewals, 1),
             Work::Hash => (&self.hashes, 1),
@@ -172,6 +184,8 @@ const LIGHT_KEYS_MAX: u64 = 200_000;
 
 /// These threads wait for the disk, which works on many reads at once.
 const LOADS_PER_THREAD: usize = 8;
+
+const LOADED_BYTES_PER_THREAD: u32 = 32 << 20;
 
 /// Enough renewals for full batches in the log, and few enough to take only milliseconds.
 const RENEWALS_PER_THREAD: usize = 1024;

@@ -3,17 +3,19 @@
 //! Fields are in the order of their numbers, as other encoders write them. Everything but keys and
 //! values is encoded by prost.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use parking_lot::Mutex;
 use raft_api::mvccpb;
 use raft_api::prost::{Message, encode_length_delimiter, length_delimiter_len};
 use raft_api::tonic::Status;
 use raft_kv::{Event, EventKind, KeyValue, Purpose, SharedBytes, StoredBlob, ValueError};
+use raft_runtime::application::BlobId;
 
-use crate::api::memory_budget::Reservation;
+use crate::store::turns::Turn;
 
 /// A longer response leaves in pieces of about this size.
 pub(crate) const PIECE_BYTES: usize = 16 << 10;
@@ -33,9 +35,11 @@ pub(crate) struct Output {
     has_miss: bool,
     /// Whether the values must not replace others in the cache.
     pub(crate) is_list: bool,
-    /// The memory of what was read from files, until it is taken.
-    pub(super) held: Option<Arc<Reservation>>,
+    pub(super) loaded: Option<Arc<Loaded>>,
 }
+
+/// What was read from files, with the turn for its memory. A slow client loses both.
+pub(super) type Loaded = Mutex<(BTreeMap<BlobId, Bytes>, Turn)>;
 
 #[derive(Clone)]
 enum Shared {
@@ -84,7 +88,10 @@ impl Output {
                     is_all
                 }
                 Shared::Stored(blob, offset) => {
-                    let found = blob.find(Purpose::Pass).map(|bytes| copy(&bytes[*offset..]));
+                    let loaded = self.loaded.as_ref();
+                    let found = loaded.and_then(|it| it.lock().0.get(&blob.id()).cloned());
+                    let found = found.or_else(|| blob.find(Purpose::Pass));
+                    let found = found.map(|bytes| copy(&bytes[*offset..]));
                     let (len, is_all) = found.unwrap_or_default();
                     (*offset, self.has_miss) = (*offset + len, found.is_none());
                     is_all
@@ -96,7 +103,7 @@ impl Output {
             self.shared.pop_front();
         }
         if self.shared.is_empty() {
-            self.held = None;
+            self.loaded = None;
             if piece.len() + self.own.len() <= PIECE_BYTES {
                 piece.append(&mut self.own);
             }
@@ -112,16 +119,12 @@ impl Output {
     }
 
     /// Gets the bytes of all stored values. It waits for the disk.
-    pub(super) fn read(&mut self) -> Result<(), ValueError> {
-        let purpose = self.purpose();
+    pub(super) fn read(mut self, memory: Turn) -> Result<Self, ValueError> {
         StoredBlob::read_soon(self.blobs());
-        for part in &mut self.shared {
-            if let Shared::Stored(blob, offset) = part {
-                *part = Shared::Bytes(blob.read(purpose)?.slice(*offset..));
-            }
-        }
-        self.has_miss = false;
-        Ok(())
+        let blobs = self.blobs().map(|blob| Ok((blob.id(), blob.read(self.purpose())?)));
+        let loaded = Mutex::new((blobs.collect::<Result<_, ValueError>>()?, memory));
+        (self.loaded, self.has_miss) = (Some(Arc::new(loaded)), false);
+        Ok(self)
     }
 
     fn blobs(&self) -> impl Iterator<Item = &StoredBlob> {

@@ -13,9 +13,9 @@ use raft_api::tonic::codegen::BoxStream;
 use raft_api::{EtcdError, mvccpb};
 use raft_kv::{KeyValue, Purpose, SharedBytes, StoredBlob};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::fields::Output;
+use super::fields::{Output, PIECE_BYTES};
 use crate::api::call::Origin;
 use crate::member::Member;
 use crate::store::protobuf::{self, unreadable};
@@ -34,34 +34,30 @@ impl Piece {
     }
 }
 
-/// The time between two attempts to get memory.
-const MEMORY_PAUSE: Duration = Duration::from_millis(10);
+/// What a client has not taken by then is dropped, and read again when it asks for more.
+const LOADED_TIME: Duration = Duration::from_millis(250);
 
 impl Origin {
-    /// Reads what an output lacks. While the client is at its limit of memory, that waits for its
-    /// other responses to leave.
+    /// Reads what an output lacks.
     pub(crate) async fn read(&self, member: &Member, mut output: Output) -> Result<Output, Status> {
-        let (held, began) = (self.reservation.as_ref().map(|it| it.another()), Instant::now());
-        loop {
-            let turn = member.turns.wait(self.turns(), Work::Load).await;
-            // Many watches wait for the same value, and the first brings it into the cache.
-            if !output.has_miss() {
-                return Ok(output);
-            }
-            if held.as_ref().is_none_or(|held| held.grow(output.len() as u64).is_ok()) {
-                output.held = held;
-                let read = spawn_blocking(move || (output.read().map(|()| output), turn).0).await;
-                return read.map_err(|_| EtcdError::Stopped)?.map_err(|error| unreadable(&error));
-            }
-            drop(turn);
-            if began.elapsed() > member.config.operation_timeout() {
-                return Err(Status::unavailable(
-                    "etcdserver: the values of this response do not fit the limit of bytes in \
-                     progress; read faster, or make fewer calls at once",
-                ));
-            }
-            sleep(MEMORY_PAUSE).await;
+        output.loaded = None;
+        let memory = member.turns.wait(self.turns(), Work::Loaded(output.len())).await;
+        let turn = member.turns.wait(self.turns(), Work::Load).await;
+        // Many watches wait for the same value, and the first brings it into the cache.
+        if !output.has_miss() {
+            return Ok(output);
         }
+        let read = spawn_blocking(move || (output.read(memory), turn).0).await;
+        let output = read.map_err(|_| EtcdError::Stopped)?.map_err(|error| unreadable(&error))?;
+        // The caller takes the first piece at once.
+        let waiting = output.loaded.as_ref().filter(|_| output.len() > PIECE_BYTES);
+        if let Some(loaded) = waiting.map(Arc::downgrade) {
+            tokio::spawn(async move {
+                sleep(LOADED_TIME).await;
+                drop(loaded.upgrade().map(|it| std::mem::take(&mut *it.lock())));
+            });
+        }
+        Ok(output)
     }
 
     /// The bytes of a response.
