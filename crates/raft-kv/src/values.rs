@@ -40,6 +40,8 @@ pub struct Values {
     unwritten_bytes: AtomicU64,
     /// Held during a write. After a failed one it has the size from which on commands try again.
     writing: Mutex<u64>,
+    /// Held during a review, which would put the blobs of its older state under a newer hold.
+    pub(crate) reviewing: Mutex<()>,
     peers: OnceLock<Box<Peers>>,
     counts: [AtomicU64; 5],
 }
@@ -177,8 +179,8 @@ impl Values {
             .expect("both capacities are set");
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
         let cache = Cache::with_options(options, Allocated, hasher, lifecycle);
-        let (unwritten, unwritten_bytes, writing, peers, counts) = Default::default();
-        Self { files, cache, unwritten, unwritten_bytes, writing, peers, counts }
+        let (unwritten, unwritten_bytes, writing, reviewing, peers, counts) = Default::default();
+        Self { files, cache, unwritten, unwritten_bytes, writing, reviewing, peers, counts }
     }
 
     /// Sets where damaged blobs come from. Only the first call counts.

@@ -38,15 +38,20 @@ impl Mvcc {
     /// executed.
     pub(super) fn path(&self, request: &TxnRequest<'_>) -> Result<Path, ValueError> {
         let mut path = Path::new();
-        self.find_path(request, &mut path).map(|()| path)
+        self.find_path(request, Purpose::Apply, &mut path).map(|()| path)
     }
 
-    fn find_path(&self, request: &TxnRequest<'_>, path: &mut Path) -> Result<(), ValueError> {
-        let succeeded = self.holds(request, Purpose::Apply)?;
+    pub(crate) fn find_path(
+        &self,
+        request: &TxnRequest<'_>,
+        purpose: Purpose,
+        path: &mut Path,
+    ) -> Result<(), ValueError> {
+        let succeeded = self.holds(request, purpose)?;
         path.push(succeeded);
         for op in branch(request, succeeded) {
             if let RequestOp::Txn(inner) = op {
-                self.find_path(inner, path)?;
+                self.find_path(inner, purpose, path)?;
             }
         }
         Ok(())

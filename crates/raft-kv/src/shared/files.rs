@@ -4,8 +4,8 @@
 //! The answers of such a store have [stored](crate::SharedBytes::blobs) values, and its reads can
 //! fail. Only the methods here and in `serving.rs` allow for that; the stable ones may panic.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use raft_core::{Blob, BlobId, FatalError, SnapshotSource};
@@ -13,8 +13,8 @@ use raft_core::{Blob, BlobId, FatalError, SnapshotSource};
 use super::{KeysHash, SharedStore};
 use crate::mvcc::{Path, Revision, Stored, Unanswered, Value, blob_id, orders_values};
 use crate::snapshot::{self, Large};
-use crate::values::{StoredBlob, StoredValue, ValueError, Values};
-use crate::{Action, Command, RequestError};
+use crate::values::{Purpose, StoredBlob, StoredValue, ValueError, Values};
+use crate::{Action, Command, RequestError, TxnRequest};
 
 #[doc(hidden)]
 impl SharedStore {
@@ -39,6 +39,7 @@ impl SharedStore {
     /// blobs of which they have no intact copy. Commands are applied meanwhile.
     pub fn review_values(&self) -> Vec<StoredBlob> {
         let Some(values) = self.values() else { return Vec::new() };
+        let _alone = values.reviewing.lock().unwrap_or_else(PoisonError::into_inner);
         // The hold comes first, so that it covers each value that the frozen state lacks.
         let (held, frozen) = (values.hold(), self.read().mvcc().clone());
         let mut lacking = Vec::new();
@@ -107,6 +108,12 @@ impl SharedStore {
         Ok(KeysHash { hash, revision, compacted })
     }
 
+    /// Reads the values that the compares of a transaction would need now.
+    pub fn read_compared(&self, txn: &TxnRequest<'_>) -> Result<(), ValueError> {
+        let frozen = self.read().mvcc().clone();
+        frozen.find_path(txn, Purpose::Get, &mut Path::new())
+    }
+
     /// Evaluates the compares that need files, outside of the lock. Only the caller changes the
     /// store, so their outcomes stay true.
     pub(super) fn read_path(&self, action: &Action<'_>) -> Result<Option<Path>, FatalError> {
@@ -122,5 +129,65 @@ impl SharedStore {
                  those that are down, or treat this disk as lost"
             ))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Mutex, Weak};
+
+    use raft_core::{BlobStore, SnapshotError};
+
+    use super::*;
+
+    /// Files without blobs, which know their holds.
+    #[derive(Clone, Default)]
+    struct Holds(Arc<Mutex<Vec<Weak<()>>>>);
+
+    impl BlobStore for Holds {
+        fn hold(&self) -> Box<dyn Send + Sync> {
+            let hold = Arc::new(());
+            self.0.lock().unwrap().push(Arc::downgrade(&hold));
+            // Another review gets the time to begin.
+            (0..20).for_each(|_| std::thread::yield_now());
+            Box::new(hold)
+        }
+
+        fn read(&self, _: BlobId) -> Result<Bytes, SnapshotError> {
+            Err(SnapshotError::Gone)
+        }
+
+        fn write(&self, _: &[(BlobId, Bytes)]) -> Result<(), SnapshotError> {
+            Ok(())
+        }
+
+        fn keep(&self, _: &[BlobId]) -> Vec<usize> {
+            Vec::new()
+        }
+
+        fn scrub(&self) -> (u64, Option<SnapshotError>) {
+            (0, None)
+        }
+
+        fn read_soon(&self, _: &[BlobId]) {}
+
+        fn failures(&self) -> u64 {
+            0
+        }
+    }
+
+    /// A purge waits for the end of all holds but the newest.
+    #[test]
+    fn after_reviews_at_the_same_time_only_the_newest_hold_is_left() {
+        let (store, holds) = (SharedStore::new(), Holds::default());
+        store.keep_values_in(Arc::new(Values::new(Box::new(holds.clone()), 0)));
+        for _ in 0..200 {
+            std::thread::scope(|scope| {
+                (0..4).for_each(|_| drop(scope.spawn(|| store.review_values())));
+            });
+            let mut all = holds.0.lock().unwrap();
+            let newest = all.pop().unwrap();
+            assert!(all.drain(..).all(|it| it.strong_count() == 0) && newest.strong_count() == 1);
+        }
     }
 }

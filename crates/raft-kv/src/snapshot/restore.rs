@@ -14,7 +14,8 @@ use crate::lease::Leases;
 use crate::mvcc::{Mvcc, Revision, SMALL_VALUE_BYTES_MAX, Value, Version, Written, decode_ids};
 
 /// Reads a snapshot into a new map, which keeps its values as the `empty` one does. If that is in
-/// files, large records come without their values.
+/// files, large records come without their values, and the source has to
+/// [make room](crate::Values::make_room) for those of a whole snapshot.
 ///
 /// # Errors
 ///
@@ -36,7 +37,6 @@ pub(crate) fn restore(
         digest: begin_digest(revision, compacted, &auth_bytes(&auth), &lease_bytes(&leases)),
     };
     loop {
-        values.iter().try_for_each(|values| values.make_room())?;
         match stream.byte()? {
             tag @ (TAG_BASE | TAG_LARGE_BASE) => restored.base(&mut stream, tag)?,
             tag @ (TAG_PUT | TAG_LARGE_PUT | TAG_DELETE) => restored.change(&mut stream, tag)?,

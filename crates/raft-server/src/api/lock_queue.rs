@@ -96,7 +96,8 @@ impl Waiter {
         let ops = [
             Op::RequestPut(put.clone()),
             Op::RequestRange(own),
-            Op::RequestRange(waiting_keys(&name)),
+            // A value of another client that cannot be read would leave this key behind.
+            Op::RequestRange(pb::RangeRequest { keys_only: true, ..waiting_keys(&name) }),
         ];
         let is_new = created_at(&key, 0);
         let mut done = api.execute(&origin, Some(is_new), ops.clone()).await?;
@@ -169,9 +170,10 @@ impl Waiter {
         let before = pb::RangeRequest {
             sort_order: SortOrder::Descend.into(),
             max_create_revision: self.created - 1,
+            keys_only: true,
             ..waiting_keys(&self.name)
         };
-        let own = pb::RangeRequest { key: self.key.clone(), ..Default::default() };
+        let own = pb::RangeRequest { key: self.key.clone(), keys_only: true, ..Default::default() };
         let ops = [Op::RequestRange(own), Op::RequestRange(before)];
         let Done { revision, found, .. } = self.api.execute(&self.origin, None, ops).await?;
         let (own, before): (Vec<_>, Vec<_>) =

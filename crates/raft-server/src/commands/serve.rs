@@ -302,14 +302,24 @@ fn log_start(config: &Config, identity: MemberIdentity) {
     }
 }
 
-fn machine_for(config: &Config, backups: Option<&Backups>, files: &ValueFiles) -> Machine {
+fn machine_for(
+    config: &Config,
+    backups: Option<&Backups>,
+    files: &ValueFiles,
+    member: &Doorkeeper,
+) -> Machine {
     let metrics = if config.has_extensive_metrics { Metrics::extensive() } else { Metrics::new() };
     Machine {
         tokens: Tokens::new(config.users.token_ttl),
         metrics: Arc::new(metrics),
         tail: backups.map(|backups| backups.tail.clone()),
         audits: !config.audit_prefixes.is_empty(),
-        value_files: config.value_memory.map(|it| (it.cache_bytes, Arc::clone(&files.writer))),
+        value_files: config.value_memory.map(|memory| values::ValueSettings {
+            cache_bytes: memory.cache_bytes,
+            writer: Arc::clone(&files.writer),
+            member: Arc::clone(member),
+            runtime: tokio::runtime::Handle::current(),
+        }),
         ..Machine::default()
     }
 }
@@ -322,10 +332,9 @@ fn start_node(
     continuous_backups: Option<Arc<Backups>>,
     process: Arc<Process>,
 ) -> Result<(Arc<Member>, Host), ServeError> {
-    let value_files = ValueFiles::default();
-    let machine = machine_for(&config, continuous_backups.as_deref(), &value_files);
+    let (value_files, doorkeeper) = (ValueFiles::default(), Doorkeeper::default());
+    let machine = machine_for(&config, continuous_backups.as_deref(), &value_files, &doorkeeper);
     let (tokens, metrics) = (machine.tokens.clone(), Arc::clone(&machine.metrics));
-    let doorkeeper = Doorkeeper::default();
     let (store, announced) = (machine.store.clone(), machine.announced.clone());
     let (watchers, mirror) = (Arc::clone(&machine.watchers), machine.mirror.clone());
     let (handover, gives_blobs) = (machine.handover.clone(), Arc::clone(&machine.gives_blobs));
@@ -388,7 +397,6 @@ fn start_node(
         stopping: watch::Sender::new(false),
     });
     doorkeeper.get_or_init(|| Arc::downgrade(&member));
-    member.store.values().inspect(|it| it.ask(values::peers::of(Arc::downgrade(&member))));
     incremental_snapshots::choose_format(&member, None);
     Ok((member, host))
 }

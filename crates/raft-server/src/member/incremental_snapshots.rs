@@ -3,12 +3,13 @@
 
 mod schedule;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_runtime::{Consistency, ReadError};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::schedule::{Schedule, Seen};
 use crate::member::Member;
@@ -16,6 +17,7 @@ use crate::member::cluster_flag::ClusterFlag;
 use crate::member::values::{PAUSE_FACTOR, release, release_compacted};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const LONG_DEFRAG: Duration = Duration::from_secs(30);
 
 fn see(member: &Member) -> Seen {
     let stats = member.raft.metrics().snapshots();
@@ -27,7 +29,8 @@ fn see(member: &Member) -> Seen {
         stored_bytes: member.store.stored().bytes,
         named_bytes: stats.newest_blob_bytes,
         file_bytes: stats.blob_file_bytes,
-        damaged: stats.damaged,
+        // The replay of the log may need a value that is compacted, which no repair looks for.
+        damaged: stats.damaged + member.store.values().map_or(0, |it| it.files().failures()),
         covered: stats.newest.map_or(0, |it| it.last_included.index.get()),
         applied: member.raft.applied_index().get(),
     }
@@ -83,7 +86,18 @@ pub(crate) async fn erase_deleted_values(member: Arc<Member>) {
         sleep(CHECK_INTERVAL).await;
     }
     release(member.store.clone()).await;
-    match raft.purge_blobs().await {
+    let mut purge = pin!(raft.purge_blobs());
+    let purged = loop {
+        let Ok(purged) = timeout(LONG_DEFRAG, &mut purge).await else {
+            tracing::info!(
+                "defrag is still copying files, or waits for a backup or for a client that does \
+                 not read its response"
+            );
+            continue;
+        };
+        break purged;
+    };
+    match purged {
         Ok(()) => tracing::info!("the deleted blobs are erased"),
         Err(error) => tracing::warn!(%error, "defrag has not erased everything; repeat it"),
     }

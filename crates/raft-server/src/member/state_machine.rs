@@ -12,7 +12,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::RwLock;
@@ -24,12 +23,12 @@ use raft_runtime::application::{BlobStore, SnapshotPart};
 use raft_runtime::{
     Awaited, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
-use tokio::sync::Notify;
 
 use crate::auth::{TOKEN_COMMAND as TOKEN, Tokens};
 use crate::clock;
 use crate::member::cluster_flag::ClusterFlag;
 use crate::member::mirror::{MIRROR_COMMAND as MIRROR, Mirror};
+use crate::member::values::{Paced, ValueSettings, make_room};
 use crate::store::handover::Handover;
 use crate::store::watchers::Watchers;
 use crate::telemetry::logging::name_member;
@@ -213,9 +212,8 @@ pub struct Machine {
     pub(crate) tail_revision: i64,
     /// Whether a snapshot passes on the blobs of the store (`incremental_snapshots.rs`).
     pub(crate) gives_blobs: Arc<AtomicBool>,
-    /// Set in a member that keeps large values in the files of its node (`values.rs`): the size of
-    /// its cache, and what wakes the task that writes them.
-    pub(crate) value_files: Option<(u64, Arc<Notify>)>,
+    /// Set in a member that keeps large values in the files of its node (`values.rs`).
+    pub(crate) value_files: Option<ValueSettings>,
 }
 
 impl Default for Machine {
@@ -268,15 +266,8 @@ impl Machine {
         Box::new(MachineSnapshot { head, store, gives_blobs })
     }
 
-    /// Waits until the values of the next command fit into memory. A member waits for a full disk
-    /// here as it does for its log; `values.rs` reports that.
-    #[expect(clippy::disallowed_methods, reason = "no event tells that a disk has room")]
-    fn make_room(&self) -> Result<(), FatalError> {
-        while let Some(Err(error)) = self.store.values().map(|values| values.make_room()) {
-            self.value_files.as_ref().ok_or(error)?;
-            std::thread::sleep(Duration::from_secs(1));
-        }
-        Ok(())
+    fn make_room(&self) -> Result<(), SnapshotError> {
+        make_room(&self.store, self.value_files.is_some())
     }
 
     /// Drops what belongs to the cluster of a backup: its members, its mirror, the time of leases.
@@ -299,7 +290,7 @@ impl Machine {
     /// Passes a command that was just applied to watches and backups.
     fn publish(&mut self, id: EntryId, command: &[u8], is_idle: bool) {
         self.watchers.wake();
-        if let Some((_, writer)) = &self.value_files
+        if let Some(ValueSettings { writer, .. }) = &self.value_files
             && self.store.values().is_some_and(|values| values.is_due())
         {
             writer.notify_one();
@@ -372,7 +363,9 @@ impl Machine {
     fn restore_from(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         // Watches that are up to date get their events before the state is replaced.
         self.watchers.catch_up();
-        let mut cursor = SnapshotCursor::new(snapshot);
+        let mut snapshot =
+            Paced { snapshot, store: self.store.clone(), waits: self.value_files.is_some() };
+        let mut cursor = SnapshotCursor::new(&mut snapshot);
         let len = cursor.read(8)?.get_u64_le();
         let announced = cursor.read(len & !HAS_MIRROR)?;
         let mirror = if len & HAS_MIRROR == 0 {
@@ -468,8 +461,8 @@ impl StateMachine for Machine {
     }
 
     fn take_blob_store(&mut self, blobs: Box<dyn BlobStore>) -> bool {
-        let Some((cache_bytes, _)) = self.value_files else { return false };
-        self.store.keep_values_in(Arc::new(Values::new(blobs, cache_bytes)));
+        let Some(settings) = &self.value_files else { return false };
+        self.store.keep_values_in(settings.values_in(blobs));
         true
     }
 }

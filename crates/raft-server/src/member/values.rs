@@ -7,13 +7,68 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_kv::{SharedStore, ValueError, Values};
+use raft_runtime::application::BlobStore;
+use raft_runtime::{SnapshotError, SnapshotSource};
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::member::Member;
+use crate::member::self_join::Doorkeeper;
+
+/// What the state machine of such a member gets, before the member exists.
+#[derive(Debug)]
+pub(crate) struct ValueSettings {
+    pub(crate) cache_bytes: u64,
+    /// Wakes the task that writes.
+    pub(crate) writer: Arc<Notify>,
+    pub(crate) member: Doorkeeper,
+    pub(crate) runtime: Handle,
+}
+
+impl ValueSettings {
+    pub(super) fn values_in(&self, files: Box<dyn BlobStore>) -> Arc<Values> {
+        let values = Values::new(files, self.cache_bytes);
+        values.ask(peers::of(Arc::clone(&self.member), self.runtime.clone()));
+        Arc::new(values)
+    }
+}
+
+/// Returns once more values fit into memory. A member `waits` for a full disk, as it does for its
+/// log; a restore fails.
+#[expect(clippy::disallowed_methods, reason = "no event tells that a disk has room")]
+pub(super) fn make_room(store: &SharedStore, waits: bool) -> Result<(), SnapshotError> {
+    let mut has_warned = false;
+    loop {
+        match store.values().map_or(Ok(()), |values| values.make_room()) {
+            Err(error) if waits => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::error!(%error, "the member waits to write values; free space");
+                }
+                std::thread::sleep(CHECK_INTERVAL);
+            }
+            made => return made,
+        }
+    }
+}
+
+/// A snapshot that gives its values no faster than the files take them.
+pub(super) struct Paced<'a> {
+    pub(super) snapshot: &'a mut dyn SnapshotSource,
+    pub(super) store: SharedStore,
+    pub(super) waits: bool,
+}
+
+impl SnapshotSource for Paced<'_> {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        make_room(&self.store, self.waits)?;
+        self.snapshot.next_chunk()
+    }
+}
 
 /// The state of the tasks here.
 #[derive(Debug, Default)]
@@ -122,7 +177,7 @@ pub(super) async fn release(store: SharedStore) {
 pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
     // Files may have been lost while the member was down.
     let (mut scrub_at, mut repair_at) = (Instant::now() + SCRUB_PAUSE, Some(Instant::now()));
-    let (mut known, mut logged_at) = (0, None);
+    let (mut known, mut repaired, mut logged_at) = (0, 0, None);
     loop {
         let own = Arc::clone(&values);
         let is_scrub_due = Instant::now() >= scrub_at;
@@ -158,6 +213,12 @@ pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
             let pause = (began.elapsed() * PAUSE_FACTOR).clamp(REPAIR_PAUSE, LOG_INTERVAL);
             repair_at = (count > 0).then(|| Instant::now() + pause);
         }
+        // Requests get copies too, which no review finds missing.
+        let (repairs, own) = (values.stats().repairs, Arc::clone(&values));
+        if repairs > repaired && on_thread(move || own.write()).await.is_ok() {
+            tracing::info!(count = repairs - repaired, "damaged values are repaired");
+            repaired = repairs;
+        }
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -174,8 +235,65 @@ fn repair(store: &SharedStore, values: &Values) -> (u64, Vec<ValueError>) {
         left += errors.len();
         named.extend(errors.into_iter().take(NAMED_MAX - named.len()));
     }
-    if left < damaged.len() && values.write().is_ok() {
-        tracing::info!(count = damaged.len() - left, "damaged values are repaired");
-    }
     (left as u64, named)
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_kv::{Command, PutRequest};
+    use raft_runtime::application::BlobId;
+    use raft_runtime::{EntryId, StateMachine as _};
+
+    use super::*;
+    use crate::member::state_machine::Machine;
+
+    /// A disk that is full for more attempts than it takes to fill the memory.
+    #[derive(Default)]
+    struct Full(AtomicU64);
+
+    impl BlobStore for Full {
+        fn write(&self, _: &[(BlobId, Bytes)]) -> Result<(), SnapshotError> {
+            let is_full = self.0.fetch_add(1, Ordering::Relaxed) < 7;
+            if is_full { Err(SnapshotError::io("the disk is full")) } else { Ok(()) }
+        }
+
+        fn read(&self, _: BlobId) -> Result<Bytes, SnapshotError> {
+            Err(SnapshotError::Gone)
+        }
+
+        fn hold(&self) -> Box<dyn Send + Sync> {
+            Box::new(())
+        }
+
+        fn keep(&self, _: &[BlobId]) -> Vec<usize> {
+            Vec::new()
+        }
+
+        fn scrub(&self) -> (u64, Option<SnapshotError>) {
+            (0, None)
+        }
+
+        fn read_soon(&self, _: &[BlobId]) {}
+
+        fn failures(&self) -> u64 {
+            0
+        }
+    }
+
+    #[tokio::test]
+    async fn a_member_that_loads_a_whole_snapshot_waits_for_a_full_disk() {
+        let mut source = Machine::default();
+        for number in 0..230_u8 {
+            let (key, value) = (&[number], &vec![number; 1 << 20]);
+            let value = &[&value[..], &value[..256 << 10]].concat();
+            let put = Command::Put(PutRequest { key, value, ..PutRequest::default() });
+            source.apply(EntryId::ZERO, &put.encode()).unwrap();
+        }
+        let ((writer, member), runtime) = (Default::default(), Handle::current());
+        let value_files = Some(ValueSettings { cache_bytes: 0, writer, member, runtime });
+        let mut machine = Machine { value_files, ..Machine::default() };
+        machine.take_blob_store(Box::new(Full::default()));
+        machine.restore(&mut *source.snapshot().unwrap()).unwrap();
+        assert!(machine.store.values().unwrap().stats().written_bytes >= 256 << 20);
+    }
 }

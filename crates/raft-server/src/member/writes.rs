@@ -53,6 +53,10 @@ impl Member {
         }
         self.must_take_writes()?;
         let mut caller = self.users.checked(caller, command).await?;
+        if cost.ordered > 0 {
+            must_be_affordable(cost)?;
+            Box::pin(self.must_read_compared(command.encode(), connection)).await?;
+        }
         let (mut turn, mut bytes) = (None, quota::cost_of(command));
         if weight(cost, len) > FREE_WEIGHT_MAX {
             let (own, kept_bytes) =
@@ -99,6 +103,21 @@ impl Member {
             }
         }
         Err(protobuf::refused(&error))
+    }
+
+    /// Refuses a transaction that orders a value without a good copy. In the log, it would stop
+    /// each member that lacks one.
+    async fn must_read_compared(
+        &self,
+        command: Vec<u8>,
+        connection: Option<&Turns>,
+    ) -> Result<(), Status> {
+        let store = self.store.clone();
+        let read = move |_: &_| {
+            let Ok(Command::Txn(txn)) = Command::decode(&command) else { return Ok(()) };
+            store.read_compared(&txn).map_err(|error| protobuf::unreadable(&error))
+        };
+        self.turns.run(connection, Work::Order, read).await
     }
 
     /// Waits for the turn of a write with `len` bytes. Also returns the bytes of its kept values.

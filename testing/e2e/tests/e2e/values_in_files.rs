@@ -11,6 +11,7 @@ use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raft_api::etcdserverpb::watch_request::RequestUnion;
 use raft_api::etcdserverpb::{self as pb, request_op};
 use raft_api::tonic::Code;
+use raft_api::v3electionpb::{CampaignRequest, ResignRequest};
 use raft_tests::{Client, Cluster, Settings, eventually, http, run};
 
 use crate::incremental_snapshots::metric;
@@ -225,6 +226,7 @@ async fn rot_that_no_client_reads_and_files_lost_during_a_stop_come_back_from_a_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_without_a_good_copy_is_an_error_that_names_it_until_it_is_replaced() {
     let cluster = filled(1, 0).await;
+    let built = metric(&cluster, 0, "etcd_disk_backend_snapshot_duration_seconds_count ").await;
     let (client, place) = (cluster.client(0), spoil(&cluster, 7));
     for error in [client.read("k07").await.unwrap_err(), client.range(all()).await.unwrap_err()] {
         let is_named = error.message().contains(&place) && error.message().contains("\"k07\"");
@@ -240,8 +242,9 @@ async fn a_value_without_a_good_copy_is_an_error_that_names_it_until_it_is_repla
         assert!(response.events.iter().all(|it| it.kv.as_ref().unwrap().key < "k07"));
     }
     assert!(client.txn(guarded(7, CompareResult::Equal, value(7))).await.unwrap().succeeded);
-    let built = metric(&cluster, 0, "etcd_disk_backend_snapshot_duration_seconds_count ").await;
-    take_snapshot(&cluster).await;
+    let error = client.txn(guarded(7, CompareResult::Less, value(8))).await.unwrap_err();
+    assert!(error.code() == Code::Unavailable && error.message().contains(&place), "{error}");
+    // A snapshot ends the need to replay what may compare the value.
     until(&cluster, "etcd_disk_backend_snapshot_duration_seconds_count ", |now| now > built).await;
 
     let put = pb::PutRequest { key: "k07".into(), prev_kv: true, ..Default::default() };
@@ -255,15 +258,118 @@ async fn a_value_without_a_good_copy_is_an_error_that_names_it_until_it_is_repla
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_stops_instead_of_guessing_the_order_of_a_lost_value() {
-    let mut cluster = filled(1, 0).await;
+async fn a_copy_that_a_request_has_fetched_goes_into_a_file() {
+    let mut cluster = filled(2, 64 << 20).await;
+    cluster.kill(0).await;
+    spoil(&cluster, 7);
+    cluster.restart(0).await;
+    has_values(&cluster.client(0)).await;
+    cluster.log(0).wait_for(0, "damaged values are repaired").await;
+    until(&cluster, "raftd_value_unwritten_bytes ", |bytes| bytes == 0).await;
+}
+
+/// A cluster whose first member is down, and will need a damaged value to replay its log.
+async fn with_damage_under_a_compare(members: usize) -> (Cluster, String) {
+    let mut cluster = filled(members, 0).await;
+    let client = cluster.client(0);
+    assert!(client.txn(guarded(7, CompareResult::Less, value(8))).await.unwrap().succeeded);
+    // This entry records that the transaction is committed.
+    client.write("last", "").await.unwrap();
+    cluster.kill(0).await;
     let place = spoil(&cluster, 7);
-    let error = cluster.client(0).txn(guarded(7, CompareResult::Less, value(8))).await.unwrap_err();
-    assert_eq!(error.code(), Code::Unavailable, "{error}");
+    cluster.launch(0);
+    (cluster, place)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_that_orders_a_damaged_value_gets_it_from_a_peer() {
+    let (cluster, _) = with_damage_under_a_compare(2).await;
+    let client = cluster.client(0);
+    assert!(eventually("a read", || client.read("other")).await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_stops_instead_of_guessing_the_order_of_a_lost_value() {
+    let (mut cluster, place) = with_damage_under_a_compare(1).await;
     assert!(!raft_tests::ended(cluster.process(0)).await.success());
     let line = cluster.log(0).wait_for(0, "a transaction compares it").await;
     assert!(line.contains(&place) && line.contains("k07"), "{line}");
     cluster.forget_ended();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_campaign_does_not_need_the_value_of_the_leader() {
+    let cluster = filled(1, 0).await;
+    let client = cluster.client(0);
+    let campaign = |value: String| CampaignRequest {
+        name: "e".into(),
+        value: value.into(),
+        ..Default::default()
+    };
+    let leader = client.campaign(campaign(value(77))).await.unwrap().leader;
+    take_snapshot(&cluster).await;
+    spoil(&cluster, 77);
+    let resign = async {
+        let queue =
+            pb::RangeRequest { key: "e".into(), range_end: "f".into(), count_only: true, ..all() };
+        let count = async || client.range(queue.clone()).await.unwrap().count;
+        eventually("the second key", async || (count().await == 2).then_some(()).ok_or("one"))
+            .await;
+        client.resign(ResignRequest { leader }).await.unwrap();
+    };
+    tokio::join!(client.campaign(campaign(value(78))), resign).0.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_do_not_read_keep_no_values_from_others() {
+    let (cluster, mut stalled) = (filled(1, 0).await, Vec::new());
+    let long =
+        pb::WatchCreateRequest { key: "k02".into(), start_revision: 1, ..Default::default() };
+    for _ in 0..8 {
+        let (client, mut watches) = (cluster.client(0), Vec::new());
+        for _ in 0..40 {
+            watches.push(client.watch().await.unwrap());
+        }
+        for watch in &watches {
+            watch.send(RequestUnion::CreateRequest(long.clone()));
+        }
+        stalled.push(watches);
+    }
+    until(&cluster, "raftd_value_reads_total ", |reads| reads >= 8 * 40 * 2).await;
+    has_values(&cluster.client(0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_with_damaged_and_lost_files_is_recovered_only_on_request() {
+    for is_lost in [false, true] {
+        let mut cluster = filled(2, 0).await;
+        cluster.kill_all().await;
+        spoil(&cluster, 7);
+        is_lost.then(|| fs::remove_file(place_of(&cluster, 7).0).unwrap());
+        let (old, new) = (cluster.data_dir(0), cluster.dir().join("new"));
+        let recover = async |accepts: bool| {
+            let words = [
+                "recover".to_owned(),
+                format!("--data-dir={}", old.display()),
+                format!("--to={}", new.display()),
+                format!("--accept-damaged-values={accepts}"),
+                "--unsafe-forget-lost-members".to_owned(),
+            ];
+            run(&words, &[]).await
+        };
+        let refused = format!("{:?}", recover(false).await);
+        assert!(refused.contains("--accept-damaged-values") && !new.exists(), "{refused}");
+        let recovered = recover(true).await;
+        assert!(recovered.status.success(), "{recovered:?}");
+        cluster.wipe(0);
+        fs::rename(new, old).unwrap();
+        cluster.restart(0).await;
+        until(&cluster, "raftd_value_damaged ", |count| count == 1 || is_lost && count > 0).await;
+        let client = cluster.client(0);
+        assert_eq!(client.read("k07").await.unwrap_err().code(), Code::Unavailable);
+        let intact = if is_lost { 0 } else { 2 };
+        assert!(client.read(&format!("k0{intact}")).await.unwrap() == Some(value(intact)));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::clock;
 use crate::member::Member;
+use crate::member::self_join::Doorkeeper;
 use crate::member::transport::announced_addresses;
 use crate::store::turns::Work;
 
@@ -61,14 +62,19 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The peers of a member, for threads that may block.
-pub(crate) fn of(member: Weak<Member>) -> Box<Peers> {
-    let runtime = Handle::current();
+pub(super) fn of(member: Doorkeeper, runtime: Handle) -> Box<Peers> {
     Box::new(move |blobs, is_vital| {
-        let (Some(member), (sender, copies)) = (member.upgrade(), mpsc::channel()) else {
-            return Vec::new();
-        };
-        let blobs = blobs.to_vec();
-        runtime.spawn(async move { sender.send(ask_all(&member, &blobs, is_vital).await) });
+        let (member, blobs, (sender, copies)) =
+            (Arc::clone(&member), blobs.to_vec(), mpsc::channel());
+        runtime.spawn(async move {
+            // The node replays its log while the member is still being put together.
+            let began = Instant::now();
+            while is_vital && member.get().is_none() && began.elapsed() < PATIENCE {
+                sleep(RETRY_PAUSE).await;
+            }
+            let member = member.get().and_then(Weak::upgrade)?;
+            sender.send(ask_all(&member, &blobs, is_vital).await).ok()
+        });
         copies.recv().unwrap_or_default()
     })
 }
@@ -159,6 +165,6 @@ pub(crate) async fn answer(member: &Arc<Member>, request: Request) -> Bytes {
         }
         Ok(pieces)
     };
-    let pieces = member.turns.run(None, Work::Load, read).await.unwrap_or_default();
+    let pieces = member.turns.run(None, Work::Copy, read).await.unwrap_or_default();
     Answer { pieces }.encode_to_vec().into()
 }
