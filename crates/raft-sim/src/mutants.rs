@@ -19,10 +19,11 @@ const fn mutant(id: &'static str, property: &'static str, bug: &'static str) -> 
 }
 
 impl Mutant {
-    /// Whether the bug is in `raft-core`. The others are in `raft-storage` and `raft-archive`.
+    /// Whether the bug is in `raft-core`. The others are in `raft-storage`, `raft-archive` and
+    /// `raft-kv`.
     pub fn is_in_core(&self) -> bool {
         let is_storage =
-            self.id.starts_with(['B', 'D', 'G']) || ["E4a", "C9a", "C13b"].contains(&self.id);
+            self.id.starts_with(['B', 'D', 'G', 'V']) || ["E4a", "C9a", "C13b"].contains(&self.id);
         !is_storage || ["D1", "D17c", "D23a", "D24", "D26"].contains(&self.id)
     }
 
@@ -42,7 +43,7 @@ impl Mutant {
 }
 
 /// All known bugs, by area: elections, replication, reads and clients, forwarding, membership,
-/// storage, many groups, identity, healing, backups.
+/// storage, many groups, identity, healing, backups, values in files.
 pub const REGISTRY: &[Mutant] = &[
     mutant("E1", "ES", "A candidate counts votes that were given in an earlier campaign."),
     mutant("E2a", "ES", "Stepping down within a term forgets the vote given in it."),
@@ -228,4 +229,9 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("B5", "DUR", "A member remembers its backups, and does not look at them again."),
     mutant("B6", "DUR", "Files of backups are joined by their indexes alone."),
     mutant("B7", "DUR", "Only a leader reports the lag of the backups."),
+    mutant("V1", "LIN", "A compare takes a value that cannot be read for a missing key.")
+        .unseen(OF_THE_STORE),
+    mutant("V2", "DUR", "The store lets go of files of values that it needs.").unseen(OF_THE_STORE),
 ];
+
+const OF_THE_STORE: &str = "The program has no store of keys; a test gives the simulator one.";

@@ -8,9 +8,6 @@ use super::{Result, SourceCopy};
 
 const LEDGER: &str = "testing/mutants/found_by.txt";
 
-/// Known bugs of `raft-kv`, which the simulator's own program does not contain.
-const OF_THE_STORE: [&str; 2] = ["V1", "V2"];
-
 /// The test that plays all golden scripts. An assertion ends it without the name of a script.
 const SCRIPTS: &str = "every_script_tells_the_story_it_recorded";
 
@@ -19,7 +16,7 @@ pub(super) fn run(copy: &SourceCopy, ids: &[&str]) -> Result<()> {
     let list;
     let ids = if ids.is_empty() {
         list = passed(&mut copy.simulator(&["mutants", "--list"]))?;
-        &[unseen(&list)?, OF_THE_STORE.to_vec()].concat()
+        &unseen(&list)?
     } else {
         ids
     };
