@@ -60,7 +60,7 @@ const SHAPES: &[(Shape, &[&str])] = &[
     (time(60_000), &["backup-retention-age"]),
     (number("ms", 10), &["heartbeat-interval"]),
     (number("ms", 100), &["election-timeout"]),
-    (number("bytes", 1 << 20), &["quota-backend-bytes"]),
+    (number("bytes", 1 << 20), &["quota-backend-bytes", "value-cache-bytes"]),
     (number("bytes", 1 << 15), &["max-request-bytes"]),
     (number("bytes a second", 1 << 15), &["snapshot-send-rate"]),
     (number("entries", 1), &["snapshot-count", "snapshot-catchup-entries"]),

@@ -66,6 +66,7 @@ fn settings() -> impl Iterator<Item = &'static Row> {
 fn companions(row: &Row) -> &'static [&'static str] {
     match row.flag.name {
         "backup-url" => &[],
+        "value-cache-bytes" => &["--incremental-snapshots"],
         "log-rotation-config-json" => &["--enable-log-rotation", "--log-outputs=/l"],
         _ if row.group == Group::Backups => &["--backup-url=/b"],
         _ => &[],
