@@ -217,7 +217,14 @@ impl Blobs {
 
     fn missing(&self, group: GroupId, id: BlobId) -> SnapshotError {
         let files = self.directory.join(format!("{group}.*.blobs"));
-        SnapshotError::Malformed(format!("{}: none has the blob {id} intact", files.display()))
+        let unloaded = self.with(group, |stock| stock.unloaded.first().copied()).map(|file| {
+            format!(
+                ", and {} has no readable table; check its owner",
+                self.path(group, file).display()
+            )
+        });
+        let (files, unloaded) = (files.display(), unloaded.unwrap_or_default());
+        SnapshotError::Malformed(format!("{files}: none has the blob {id} intact{unloaded}"))
     }
 
     /// Forgets a group whose files the caller removes.

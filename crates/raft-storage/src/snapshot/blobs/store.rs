@@ -4,6 +4,7 @@
 //! needs. So states have *holds*, which are numbered. Each blob remembers the newest hold when a
 //! state machine last wrote or kept it, and stays while that hold or an older one exists.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -48,7 +49,8 @@ impl Blobs {
 }
 
 impl SnapshotManager {
-    /// The blobs of a group, for its state machine. A scrub begins at a file that `start` chooses.
+    /// The blobs of a group, for its state machine. The random `start` chooses the first file of a
+    /// scrub, and the numbers of new ones.
     #[doc(hidden)]
     pub fn blob_store(&self, group: GroupId, start: u64) -> Box<dyn BlobStore> {
         Box::new(Store { blobs: Arc::clone(&self.blobs), group, start })
@@ -115,6 +117,11 @@ impl BlobStore for Store {
     fn hold(&self) -> Box<dyn Send + Sync> {
         let hold = Arc::new(());
         self.blobs.with(self.group, |Stock { holds, .. }| {
+            if holds.newest == 0 {
+                // This state machine runs without files that are missing. Their names have to stay
+                // free, because an operator may put them back.
+                self.blobs.next_file.fetch_add(self.start >> 32, Ordering::Relaxed);
+            }
             holds.oldest();
             holds.newest += 1;
             holds.all.push((holds.newest, Arc::downgrade(&hold)));
