@@ -43,7 +43,7 @@ pub struct Values {
     /// Held during a review, which would put the blobs of its older state under a newer hold.
     pub(crate) reviewing: Mutex<()>,
     peers: OnceLock<Box<Peers>>,
-    counts: [AtomicU64; 5],
+    counts: [AtomicU64; 6],
 }
 
 /// Asks other nodes for blobs, and returns what they have in the same order. The flag is set if the
@@ -80,6 +80,8 @@ pub struct ValueStats {
     pub repairs: u64,
     /// The values that have left memory.
     pub written_bytes: u64,
+    /// Blobs that commands have needed, and would need again in a replay of the log.
+    pub needed: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -89,6 +91,7 @@ enum Count {
     FailedReads,
     Repairs,
     WrittenBytes,
+    Needed,
 }
 
 #[derive(Default)]
@@ -195,7 +198,7 @@ impl Values {
 
     /// Sizes and counts.
     pub fn stats(&self) -> ValueStats {
-        let [hits, reads, failed_reads, repairs, written_bytes] =
+        let [hits, reads, failed_reads, repairs, written_bytes, needed] =
             self.counts.each_ref().map(|count| count.load(Relaxed));
         let (cached_bytes, unwritten_bytes) = (self.cache.weight(), self.unwritten_bytes());
         ValueStats {
@@ -206,6 +209,7 @@ impl Values {
             failed_reads,
             repairs,
             written_bytes,
+            needed,
         }
     }
 
@@ -296,6 +300,9 @@ impl Values {
             Purpose::List | Purpose::Pass => self.cache.peek(&id),
         };
         let found = self.unwritten(id).or_else(cached);
+        if purpose == Purpose::Apply {
+            self.count(Count::Needed, 1);
+        }
         self.count(Count::Hits, (found.is_some() && purpose != Purpose::Pass).into());
         found
     }

@@ -3,7 +3,7 @@
 //! The estimate depends on the state of one node at one moment, so it may only refuse a write
 //! before the log. Of the two branches of a transaction, the costlier one counts.
 
-use super::{Mvcc, SHORT_KEYS, as_u64};
+use super::{KeyRange, Mvcc, SHORT_KEYS, Version, as_u64};
 use crate::{
     Command, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, SortTarget,
     TxnRequest,
@@ -23,8 +23,8 @@ pub struct Cost<'a> {
     pub uncertain: u64,
     /// The keys whose values its compares may have to read from files.
     pub ordered: u64,
-    /// Whether one of its ranges is sorted by value.
-    pub sorts_values: bool,
+    /// Whether it is likely to order or sort by values from files.
+    pub reads_files: bool,
     /// Its puts, and its reads of ranges, each of which may find all of those puts.
     pub(crate) puts: u64,
     pub(crate) lists: u64,
@@ -69,9 +69,10 @@ impl<'a> Cost<'a> {
                 if let CompareTarget::Value(value) = compare.target { value.len() } else { 0 };
             let keys = keys_in(range, store) * (1 + as_u64(len / COMPARED_BYTES_PER_KEY));
             let uncertain = u64::from(!compare.range_end.is_empty());
-            let reads_files = compare.orders_values() && store().held.is_some();
-            let ordered = if reads_files { keys_in(range, store) } else { 0 };
-            Self { applied: keys, uncertain, ordered, ..Self::one(range, keys) }
+            let may_read = compare.orders_values() && store().held.is_some();
+            let ordered = if may_read { keys_in(range, store) } else { 0 };
+            let reads_files = may_read && has_stored(range, ordered, store);
+            Self { applied: keys, uncertain, ordered, reads_files, ..Self::one(range, keys) }
         });
         let [success, failure] = [&txn.success, &txn.failure].map(|ops| {
             ops.iter().map(|op| Self::of_op(op, store)).fold(Self::default(), Self::and)
@@ -80,19 +81,24 @@ impl<'a> Cost<'a> {
     }
 
     /// The cost of a range that visits this many keys.
-    pub(crate) fn of_range(range: &RangeRequest<'a>, keys: u64) -> Self {
-        let sorts_values = range.sort_target == SortTarget::Value;
-        Self { read: keys, sorts_values, ..Self::one((range.key, range.range_end), keys) }
+    pub(crate) fn of_range(range: &RangeRequest<'a>, keys: u64, store: Store<'_>) -> Self {
+        let bounds = (range.key, range.range_end);
+        let reads_files = range.sort_target == SortTarget::Value
+            && store().held.is_some()
+            && (range.revision > 0 || has_stored(bounds, keys_in(bounds, store), store));
+        Self { read: keys, reads_files, ..Self::one(bounds, keys) }
     }
 
     fn of_op(op: &RequestOp<'a>, store: Store<'_>) -> Self {
         match op {
-            RequestOp::Range(range) if range.range_end.is_empty() => Self::of_range(range, 1),
+            RequestOp::Range(range) if range.range_end.is_empty() => {
+                Self::of_range(range, 1, store)
+            }
             RequestOp::Range(range) => {
                 // A revision that is named may be an old one by the time it is read.
                 let revision = if range.revision > 0 { i64::MAX } else { 0 };
                 let keys = store().keys_visited(&RangeRequest { revision, ..*range });
-                Self { lists: 1, ..Self::of_range(range, keys) }
+                Self { lists: 1, ..Self::of_range(range, keys, store) }
             }
             RequestOp::Put(put) => Self::of_put(put, store),
             RequestOp::DeleteRange(delete) => Self::of_delete(delete, store),
@@ -130,7 +136,7 @@ impl<'a> Cost<'a> {
             kept_bytes: both(self.kept_bytes, other.kept_bytes),
             uncertain: both(self.uncertain, other.uncertain),
             ordered: both(self.ordered, other.ordered),
-            sorts_values: self.sorts_values || other.sorts_values,
+            reads_files: self.reads_files || other.reads_files,
             puts: both(self.puts, other.puts),
             lists: both(self.lists, other.lists),
             ..if other.largest > self.largest { other } else { self }
@@ -143,6 +149,11 @@ fn keys_in((key, range_end): (&[u8], &[u8]), store: Store<'_>) -> u64 {
         return 1;
     }
     store().keys_visited(&RangeRequest { key, range_end, ..RangeRequest::default() })
+}
+
+/// Whether a range of so many keys has a stored value. A long one is taken to have some.
+fn has_stored((key, range_end): (&[u8], &[u8]), keys: u64, store: Store<'_>) -> bool {
+    keys > SHORT_KEYS || store().keys_now(KeyRange::new(key, range_end)).any(Version::is_stored)
 }
 
 /// To pass over this many tombstones counts as to visit a key.

@@ -100,7 +100,8 @@ impl SharedStore {
     pub fn range_cost<'a>(&self, range: &RangeRequest<'a>) -> Cost<'a> {
         let keys =
             if range.range_end.is_empty() { 1 } else { self.read().mvcc().keys_visited(range) };
-        Cost::of_range(range, keys)
+        let frozen = OnceCell::new();
+        Cost::of_range(range, keys, &|| frozen.get_or_init(|| self.read().mvcc().clone()))
     }
 
     /// How many keys a lease has.

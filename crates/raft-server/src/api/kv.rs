@@ -105,9 +105,8 @@ impl Api {
     }
 
     /// The queue of a long read. One that waits for the disk must not hold up the others.
-    fn work(&self, cost: &Cost<'_>, keys: u64) -> Work {
-        let reads_files = cost.ordered > 0 || cost.sorts_values && self.0.store.values().is_some();
-        if reads_files { Work::Order } else { Work::Read(keys) }
+    const fn work(cost: &Cost<'_>, keys: u64) -> Work {
+        if cost.reads_files { Work::Order } else { Work::Read(keys) }
     }
 
     /// Waits until a range may be read, and calls `read` where it delays no other call.
@@ -135,7 +134,7 @@ impl Api {
             origin
                 .read_long(
                     &self.0,
-                    self.work(&report.cost, report.cost.keys()),
+                    Self::work(&report.cost, report.cost.keys()),
                     move |member, caller, stop| read(member, caller, &request, stop),
                 )
                 .await
@@ -166,7 +165,7 @@ impl Api {
         origin
             .read_long(
                 &self.0,
-                self.work(&report.cost, report.cost.keys()),
+                Self::work(&report.cost, report.cost.keys()),
                 move |member, caller, stop| answer_txn(member, caller, &request, stop),
             )
             .await
@@ -194,7 +193,7 @@ impl Api {
             let Some(mut unread) = unread else { return message(member, answer.into(), &NEVER) };
             let request = request.clone();
             let read =
-                origin.read_long(member, self.work(cost, cost.read), move |member, _, stop| {
+                origin.read_long(member, Self::work(cost, cost.read), move |member, _, stop| {
                     let answer = unread.read(&request_op(to_command(&request)?), answer, stop);
                     message(member, answer.map_err(unanswered)?, stop)
                 });

@@ -445,6 +445,13 @@ fn compare_and_act(
              without the report of this one\n",
         );
     }
+    if *accepts_damage {
+        document["acceptsDamagedValues"] = true.into();
+        text.push_str(
+            "warning    values that cannot be read are left out: start the member with \
+             --incremental-snapshots, and replace the keys that its log names before others join\n",
+        );
+    }
     let may_act = found.refusals.is_empty();
     let done = if *is_act && may_act {
         let (from, compared) = (std::path::absolute(data_dir), document.clone());

@@ -20,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LONG_DEFRAG: Duration = Duration::from_secs(30);
 
 fn see(member: &Member) -> Seen {
-    let stats = member.raft.metrics().snapshots();
+    let (stats, values) = (member.raft.metrics().snapshots(), member.store.values());
     Seen {
         has_flag: member.config.has_incremental_snapshots,
         is_incremental: member.gives_blobs.load(Ordering::Relaxed),
@@ -29,8 +29,8 @@ fn see(member: &Member) -> Seen {
         stored_bytes: member.store.stored().bytes,
         named_bytes: stats.newest_blob_bytes,
         file_bytes: stats.blob_file_bytes,
-        // The replay of the log may need a value that is compacted, which no repair looks for.
-        damaged: stats.damaged + member.store.values().map_or(0, |it| it.files().failures()),
+        damaged: stats.damaged + values.map_or(0, |it| it.files().failures()),
+        needed: values.map_or(0, |it| it.stats().needed),
         covered: stats.newest.map_or(0, |it| it.last_included.index.get()),
         applied: member.raft.applied_index().get(),
     }

@@ -108,9 +108,9 @@ impl ValueFiles {
         let damaged = Some(self.damaged.load(Ordering::Relaxed)).filter(|count| *count > 0);
         let damaged = damaged.map(|count| {
             format!(
-                "{count} values are damaged on this disk, and no other member has sent a copy: \
-                 start those that are down; otherwise write or delete the keys that the log \
-                 names, and compact the history"
+                "damaged values without a copy so far: {count}; start the members that are down, \
+                 upgrade those of version 0.2, and restart this one, whose log may have them; only \
+                 if no member can read the keys that the log names, delete them and compact"
             )
         });
         damaged.into_iter().chain(self.write_error.lock().clone())

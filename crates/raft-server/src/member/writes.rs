@@ -53,7 +53,7 @@ impl Member {
         }
         self.must_take_writes()?;
         let mut caller = self.users.checked(caller, command).await?;
-        if cost.ordered > 0 {
+        if cost.reads_files && cost.ordered > 0 {
             must_be_affordable(cost)?;
             Box::pin(self.must_read_compared(command.encode(), connection)).await?;
         }
@@ -117,7 +117,12 @@ impl Member {
             let Ok(Command::Txn(txn)) = Command::decode(&command) else { return Ok(()) };
             store.read_compared(&txn).map_err(|error| protobuf::unreadable(&error))
         };
-        self.turns.run(connection, Work::Order, read).await
+        let read = self.turns.run(connection, Work::Order, read);
+        timeout(self.config.operation_timeout(), read).await.map_err(|_| {
+            let text = "etcdserver: the disk has not given the values that the transaction \
+                        compares in time; try another member";
+            Status::unavailable(text)
+        })?
     }
 
     /// Waits for the turn of a write with `len` bytes. Also returns the bytes of its kept values.
@@ -180,8 +185,8 @@ pub(crate) fn must_be_affordable(cost: &Cost<'_>) -> Result<(), Status> {
     }
     if cost.ordered > ORDERED_KEYS_MAX {
         return Err(Status::invalid_argument(format!(
-            "etcdserver: the transaction would test {} values from files with less or greater, and \
-             the limit is {ORDERED_KEYS_MAX}; narrow its compares",
+            "etcdserver: the transaction would test {} values with less or greater, and the limit \
+             with --incremental-snapshots is {ORDERED_KEYS_MAX}; narrow its compares",
             cost.ordered
         )));
     }

@@ -3,7 +3,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 
 use raft_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -18,6 +18,7 @@ use crate::incremental_snapshots::metric;
 
 const FLAG: &str = "--incremental-snapshots";
 const KEYS: usize = 20;
+const BUILT: &str = "etcd_disk_backend_snapshot_duration_seconds_count ";
 
 /// Some values are short, one has several pieces of a response, and one has two blobs.
 fn value(key: usize) -> String {
@@ -180,8 +181,13 @@ async fn a_file_that_hangs_stalls_only_its_readers_and_no_progress_overtakes_the
     fs::hard_link(&pipe, cluster.dir().join("link")).unwrap();
     fs::rename(cluster.dir().join("link"), &path).unwrap();
     let mut reads = pin!(futures_util::future::join_all((0..4).map(|_| client.read("k05"))));
+    let before = metric(&cluster, 0, "raftd_value_reads_total ").await;
+    for client in [cluster.client(0), cluster.client(0)] {
+        tokio::spawn(async move { client.txn(guarded(5, CompareResult::Greater, value(5))).await });
+    }
     let others = async {
-        until(&cluster, "raftd_value_reads_total ", |reads| reads >= 4).await;
+        until(&cluster, "raftd_value_reads_total ", |reads| reads >= before + 6).await;
+        assert!(client.txn(guarded(0, CompareResult::Less, value(1))).await.unwrap().succeeded);
         let revision = client.write("k05", "new").await.unwrap();
         watch.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
         for _ in 0..20 {
@@ -226,7 +232,7 @@ async fn rot_that_no_client_reads_and_files_lost_during_a_stop_come_back_from_a_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_without_a_good_copy_is_an_error_that_names_it_until_it_is_replaced() {
     let cluster = filled(1, 0).await;
-    let built = metric(&cluster, 0, "etcd_disk_backend_snapshot_duration_seconds_count ").await;
+    let built = metric(&cluster, 0, BUILT).await;
     let (client, place) = (cluster.client(0), spoil(&cluster, 7));
     for error in [client.read("k07").await.unwrap_err(), client.range(all()).await.unwrap_err()] {
         let is_named = error.message().contains(&place) && error.message().contains("\"k07\"");
@@ -244,8 +250,7 @@ async fn a_value_without_a_good_copy_is_an_error_that_names_it_until_it_is_repla
     assert!(client.txn(guarded(7, CompareResult::Equal, value(7))).await.unwrap().succeeded);
     let error = client.txn(guarded(7, CompareResult::Less, value(8))).await.unwrap_err();
     assert!(error.code() == Code::Unavailable && error.message().contains(&place), "{error}");
-    // A snapshot ends the need to replay what may compare the value.
-    until(&cluster, "etcd_disk_backend_snapshot_duration_seconds_count ", |now| now > built).await;
+    until(&cluster, BUILT, |now| now > built).await;
 
     let put = pb::PutRequest { key: "k07".into(), prev_kv: true, ..Default::default() };
     let error = client.put(put).await.unwrap_err();
@@ -255,6 +260,32 @@ async fn a_value_without_a_good_copy_is_an_error_that_names_it_until_it_is_repla
     until(&cluster, "raftd_value_damaged ", |count| count == 0).await;
     assert!(client.status(pb::StatusRequest {}).await.unwrap().errors.is_empty());
     client.backup().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_was_missing_can_be_put_back() {
+    let mut cluster = filled(1, 0).await;
+    cluster.kill(0).await;
+    let (files, away) = (cluster.data_dir(0).join("snapshots"), cluster.dir().join("away"));
+    let moved = |from: &Path, to: &Path| {
+        for file in fs::read_dir(from).unwrap().flatten() {
+            if file.path().extension().is_some_and(|it| it == "blobs") {
+                assert!(!to.join(file.file_name()).exists());
+                fs::rename(file.path(), to.join(file.file_name())).unwrap();
+            }
+        }
+    };
+    fs::create_dir(&away).unwrap();
+    moved(&files, &away);
+    cluster.restart(0).await;
+    for key in 0..KEYS {
+        cluster.client(0).write("other", &value(50 + key)).await.unwrap();
+    }
+    take_snapshot(&cluster).await;
+    cluster.kill(0).await;
+    moved(&away, &files);
+    cluster.restart(0).await;
+    has_values(&cluster.client(0)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -271,7 +302,10 @@ async fn a_copy_that_a_request_has_fetched_goes_into_a_file() {
 /// A cluster whose first member is down, and will need a damaged value to replay its log.
 async fn with_damage_under_a_compare(members: usize) -> (Cluster, String) {
     let mut cluster = filled(members, 0).await;
-    let client = cluster.client(0);
+    let (client, built) = (cluster.client(0), metric(&cluster, 0, BUILT).await);
+    client.txn(guarded(7, CompareResult::Less, value(8))).await.unwrap();
+    // A snapshot ends the need for the value, and the next one has to wait for a minute.
+    until(&cluster, BUILT, |now| now > built).await;
     assert!(client.txn(guarded(7, CompareResult::Less, value(8))).await.unwrap().succeeded);
     // This entry records that the transaction is committed.
     client.write("last", "").await.unwrap();

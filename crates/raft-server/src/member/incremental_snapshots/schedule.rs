@@ -28,6 +28,9 @@ pub(super) struct Seen {
     pub(super) file_bytes: u64,
     /// How often a snapshot or a file of values was found damaged.
     pub(super) damaged: u64,
+    /// How often a command has needed a stored value. Until a snapshot covers the command, a start
+    /// fails without that value, which no repair looks for once it is compacted.
+    pub(super) needed: u64,
     /// The last entry of the newest snapshot; zero without one.
     pub(super) covered: u64,
     pub(super) applied: u64,
@@ -51,6 +54,7 @@ impl Seen {
 pub(super) struct Schedule {
     /// The damage that no snapshot has to mend.
     damaged: u64,
+    needed: u64,
     /// The last entry of the newest snapshot, and the size of the store when that was first seen.
     newest: (u64, u64),
     not_before: Duration,
@@ -73,7 +77,8 @@ impl Schedule {
         is_new.then_some(format).into_iter().chain(are_gone.then_some(NONE_LEFT)).collect()
     }
 
-    /// Whether a snapshot now would free files of values, mend damage, or change the format.
+    /// Whether a snapshot now would free files of values, mend or prevent damage, or change the
+    /// format.
     pub(super) fn is_due(&mut self, now: Duration, seen: Seen) -> bool {
         if self.newest.0 != seen.covered {
             self.newest = (seen.covered, seen.store_bytes);
@@ -92,7 +97,7 @@ impl Schedule {
             seen.file_bytes > 0
         };
         // A member that catches up needs the files that it has fetched.
-        (is_worth_it || seen.damaged > self.damaged)
+        (is_worth_it || seen.damaged > self.damaged || seen.needed > self.needed)
             && now >= self.not_before
             && !seen.is_catching_up
     }
@@ -101,7 +106,7 @@ impl Schedule {
     pub(super) fn note_attempt(&mut self, now: Duration, seen: Seen, is_taken: bool) {
         self.not_before = now + PAUSE;
         if is_taken {
-            self.damaged = seen.damaged;
+            (self.damaged, self.needed) = (seen.damaged, seen.needed);
         }
     }
 }
