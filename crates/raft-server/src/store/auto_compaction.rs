@@ -81,18 +81,21 @@ pub(crate) async fn compact_to_fit(
             frozen.revision_that_frees(excess.min(history / 2))
         };
         let Ok((oldest, freed)) = spawn_blocking(search).await else { return };
+        // The history of small values can fill the index, and be nothing beside the large ones.
+        let index_limit = limit.nearer_index_limit();
+        let little = index_limit.unwrap_or(quota) / 100;
         // If the keys themselves fill the store, watches would lose their history for little,
         // which is worth it only to take writes again.
-        if freed <= if is_full { 0 } else { share(1) } || oldest <= stats.compacted_revision {
+        if freed <= if is_full { 0 } else { little } || oldest <= stats.compacted_revision {
             futile_at = Some(((stats.revision, is_full), Instant::now()));
         } else if compact(raft, store, oldest).await {
             // After a small gain the next search waits, or every write would cause a compaction.
-            futile_at = (freed <= share(1)).then(|| ((0, is_full), Instant::now()));
-            let bytes = stats.bytes;
-            decisions.record(format!(
-                "compacted the history before revision {oldest}: the store had {bytes} bytes of a \
-                 quota of {quota}"
-            ));
+            futile_at = (freed <= little).then(|| ((0, is_full), Instant::now()));
+            let why = index_limit.map_or_else(
+                || format!("the store had {} bytes of a quota of {quota}", stats.bytes),
+                |max| format!("the index was near its limit of {max} bytes"),
+            );
+            decisions.record(format!("compacted the history before revision {oldest}: {why}"));
         }
     }
 }

@@ -104,6 +104,11 @@ impl Quota {
         self.index_bytes_max.map(scaled).into_iter().chain(self.bytes_max).min()
     }
 
+    /// The limit of the index, if the store reaches it before its quota.
+    pub(crate) fn nearer_index_limit(&self) -> Option<u64> {
+        self.index_bytes_max.filter(|_| self.bytes_max() != self.bytes_max)
+    }
+
     /// The memory of all but the large values.
     pub(crate) fn index_bytes(&self) -> u64 {
         let stored = self.store.stored();

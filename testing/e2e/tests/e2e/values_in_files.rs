@@ -472,3 +472,18 @@ async fn an_index_that_would_not_fit_refuses_writes_until_keys_are_deleted() {
     eventually("a write", || client.write("small", &small)).await;
     has_values(&client).await;
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn small_history_beside_large_values_is_compacted_before_the_index_is_full() {
+    let mut cluster = filled(1, 0).await;
+    let memory = metric(&cluster, 0, "raftd_index_max_bytes ").await / 2 * 3;
+    cluster.kill(0).await;
+    let mode = "--auto-compaction-mode=quota".to_owned();
+    cluster.set_flags(0, &[flags(memory - 30_000), vec![mode]].concat());
+    cluster.restart(0).await;
+    while metric(&cluster, 0, "raftd_index_bytes ").await < 17_000 {
+        cluster.client(0).write("small", &value(0)).await.unwrap();
+    }
+    cluster.log(0).wait_for(0, "the index was near its limit").await;
+}
