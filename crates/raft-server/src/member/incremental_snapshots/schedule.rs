@@ -88,7 +88,10 @@ impl Schedule {
         let is_worth_it = if seen.is_incremental {
             // Each start would copy the values of a whole snapshot into files again.
             let is_whole = seen.covered > 0 && seen.named_bytes == 0;
+            // A snapshot right after a compaction comes before the store has let go of its values.
+            let garbage = seen.file_bytes.saturating_sub(seen.stored_bytes.max(seen.named_bytes));
             freed.min(seen.named_bytes) >= FREED_BYTES_MIN && freed >= before / 4
+                || garbage >= FREED_BYTES_MIN.max(seen.store_bytes / 2)
                 || is_whole && seen.stored_bytes >= FREED_BYTES_MIN
         } else if seen.has_flag {
             // The store needs its files, whatever the format.
@@ -146,6 +149,13 @@ mod tests {
         let whole = |named| Seen { is_incremental: false, ..seen(9, named) };
         assert_eq!([whole(1), whole(0)].map(is_due), [true, false]);
         assert!(!is_due(Seen { is_catching_up: true, ..whole(1) }));
+    }
+
+    #[test]
+    fn a_snapshot_comes_early_if_the_last_one_has_left_files_of_half_the_store() {
+        let left = |store, files: u64| Seen { file_bytes: files << 20, ..seen(store, store) };
+        let members = [left(0, 16), left(0, 15), left(100, 150), left(100, 149)];
+        assert_eq!(members.map(is_due), [true, false, true, false]);
     }
 
     #[test]
