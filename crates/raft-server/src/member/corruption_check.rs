@@ -87,7 +87,8 @@ async fn collect(member: &Member) -> Option<(KeysHash, Vec<(u64, Option<u32>)>)>
     };
     let mut answers = ask_all(own, large).await;
     if answers.iter().any(|(_, answer)| answer.is_some_and(|(_, kind)| kind != large)) {
-        let of_values = hash(member, 0, Large::Bytes).await.ok()?;
+        let warn = |error: &_| tracing::warn!(%error, "cannot compare the data of the members");
+        let of_values = hash(member, 0, Large::Bytes).await.inspect_err(warn).ok()?;
         (own, answers) = (of_values, ask_all(of_values, Large::Bytes).await);
     }
     Some((own, answers.iter().map(|(id, answer)| (*id, answer.map(|it| it.0))).collect()))
