@@ -131,7 +131,7 @@ async fn an_idle_member_without_the_flag_removes_its_files_of_values() {
     let mut cluster = filled(1).await;
     assert!(has_blob_files(&cluster, 0));
     cluster.kill(0).await;
-    cluster.set_flags(0, &[]);
+    cluster.set_flags(0, &["--incremental-snapshots=false".to_owned()]);
     cluster.launch(0);
     cluster.log(0).wait_for(0, "no incremental snapshot is left").await;
     assert!(!has_blob_files(&cluster, 0));

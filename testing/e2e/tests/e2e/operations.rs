@@ -94,7 +94,8 @@ fn value(metrics: &str, series: &str) -> f64 {
 async fn a_compaction_returns_memory_to_the_system() {
     const WRITES: u32 = 2000;
     const VALUE_BYTES: u32 = 50_000;
-    let cluster = Cluster::with_members(1).await;
+    let flags = vec!["--incremental-snapshots=false".to_owned()];
+    let cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
     let resident =
         async || value(&get(&cluster, 0, "/metrics").await.body, "process_resident_memory_bytes");
     let (client, large) = (cluster.client(0), "v".repeat(VALUE_BYTES as usize));
