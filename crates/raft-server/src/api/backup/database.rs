@@ -10,10 +10,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Read as _, Seek as _, Write};
-use std::sync::mpsc::{SyncSender, sync_channel};
-use std::thread;
 
-use bytes::Bytes;
 use raft_api::authpb;
 use raft_api::etcdserverpb as pb;
 use raft_api::prost::Message as _;
@@ -32,7 +29,6 @@ use crate::store::protobuf;
 
 /// The bytes of the file in one message.
 const PIECE_BYTES: usize = 64 << 10;
-const UNHASHED_PIECES_MAX: usize = 32;
 
 /// What a database holds.
 pub(super) struct Backup {
@@ -51,20 +47,16 @@ pub(super) fn send(
     runtime: &Handle,
 ) -> Result<u64, Ended> {
     let layout = write(backup, Counted(sender), None)?;
-    // The hash takes as long as reading the values, so another thread works on it.
-    let (to_hash, unhashed) = sync_channel::<Bytes>(UNHASHED_PIECES_MAX);
-    let hashing = thread::Builder::new().name("raftd-backup".to_owned()).spawn(move || {
-        let mut hasher = Context::new(&SHA256);
-        for piece in unhashed {
-            hasher.update(&piece);
-        }
-        Bytes::copy_from_slice(hasher.finish().as_ref())
-    })?;
-    let (left, buffer) = (layout.bytes(), Vec::with_capacity(PIECE_BYTES));
-    let mut pieces = Pieces { header, sender, runtime, left, buffer, to_hash: Some(to_hash) };
+    let mut pieces = Pieces {
+        header,
+        sender,
+        runtime,
+        left: layout.bytes(),
+        buffer: Vec::with_capacity(PIECE_BYTES),
+        hasher: Context::new(&SHA256),
+    };
     write(backup, &mut pieces, Some(layout))?;
-    pieces.to_hash = None;
-    let hash = hashing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    let hash = pieces.hasher.clone().finish().as_ref().to_vec();
     let bytes = layout.bytes() + hash.len() as u64;
     pieces.send(hash)?;
     Ok(bytes)
@@ -118,15 +110,15 @@ struct Pieces<'a> {
     /// Bytes of the database that are not sent yet.
     left: u64,
     buffer: Vec<u8>,
-    to_hash: Option<SyncSender<Bytes>>,
+    hasher: Context,
 }
 
 impl Pieces<'_> {
-    fn send(&self, blob: Bytes) -> io::Result<()> {
+    fn send(&self, blob: Vec<u8>) -> io::Result<()> {
         let response = pb::SnapshotResponse {
             header: self.header,
             remaining_bytes: self.left,
-            blob,
+            blob: blob.into(),
             version: STORAGE_VERSION.to_owned(),
         };
         let sent = timeout(IDLE_MAX, self.sender.send(Ok(response)));
@@ -153,9 +145,7 @@ impl Write for Pieces<'_> {
             return Ok(());
         }
         let piece = std::mem::replace(&mut self.buffer, Vec::with_capacity(PIECE_BYTES));
-        let piece = Bytes::from(piece);
-        // Only a panic ends the other thread early, and the join passes that on.
-        drop(self.to_hash.as_ref().map(|it| it.send(piece.clone())));
+        self.hasher.update(&piece);
         self.left -= piece.len() as u64;
         self.send(piece)
     }
