@@ -38,6 +38,8 @@ pub struct Values {
     cache: Cache<BlobId, Bytes, Allocated>,
     unwritten: RwLock<Unwritten>,
     unwritten_bytes: AtomicU64,
+    /// With so many unwritten bytes a write is due.
+    due_bytes: u64,
     /// Held during a write. After a failed one it has the size from which on commands try again.
     writing: Mutex<u64>,
     /// Held during a review, which would put the blobs of its older state under a newer hold.
@@ -157,7 +159,7 @@ const ENTRY_BYTES: u64 = 160;
 /// A part of the cache has its own lock, and room for many of the largest blobs.
 const SHARD_BYTES: u64 = 32 << 20;
 
-/// With so many unwritten bytes a write is due, or with an eighth of the cache if that is less.
+/// With so many unwritten bytes a write is due, unless the cache or the disk is small.
 const BATCH_BYTES: u64 = 32 << 20;
 
 /// From here on commands leave the thread of the node, long before they have to wait.
@@ -183,7 +185,25 @@ impl Values {
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
         let cache = Cache::with_options(options, Allocated, hasher, lifecycle);
         let (unwritten, unwritten_bytes, writing, reviewing, peers, counts) = Default::default();
-        Self { files, cache, unwritten, unwritten_bytes, writing, reviewing, peers, counts }
+        let due_bytes = BATCH_BYTES.min(cache.capacity() / 8);
+        Self {
+            files,
+            cache,
+            unwritten,
+            unwritten_bytes,
+            due_bytes,
+            writing,
+            reviewing,
+            peers,
+            counts,
+        }
+    }
+
+    /// Makes writes small beside the reserve of a disk of this size. The log does not know of the
+    /// unwritten values, so they may come after it has found the disk nearly full.
+    #[must_use]
+    pub fn on_disk_of(self, bytes: u64) -> Self {
+        Self { due_bytes: self.due_bytes.min(bytes / 100), ..self }
     }
 
     /// Sets where damaged blobs come from. Only the first call counts.
@@ -216,7 +236,7 @@ impl Values {
     /// Whether the host should call [`write`](Self::write).
     pub fn is_due(&self) -> bool {
         let bytes = self.unwritten_bytes();
-        bytes > 0 && bytes >= BATCH_BYTES.min(self.cache.capacity() / 8)
+        bytes > 0 && bytes >= self.due_bytes
     }
 
     /// Writes all unwritten blobs into files, and moves them to the cache.

@@ -12,8 +12,8 @@ use std::future::Future;
 use std::sync::Arc;
 
 use raft_runtime::{
-    FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember, NodeId, Raft,
-    RaftConfig, SnapshotPolicy, StartError, Storage as _,
+    Disk as _, FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember, NodeId,
+    Raft, RaftConfig, RealDisk, SnapshotPolicy, StartError, Storage as _,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{Semaphore, watch};
@@ -316,6 +316,7 @@ fn machine_for(
         audits: !config.audit_prefixes.is_empty(),
         value_files: config.value_memory.map(|memory| values::ValueSettings {
             cache_bytes: memory.cache_bytes,
+            disk_bytes: RealDisk.total_bytes(&config.data_dir).unwrap_or(u64::MAX),
             writer: Arc::clone(&files.writer),
             member: Arc::clone(member),
             runtime: tokio::runtime::Handle::current(),

@@ -24,6 +24,7 @@ use crate::member::self_join::Doorkeeper;
 #[derive(Debug)]
 pub(crate) struct ValueSettings {
     pub(crate) cache_bytes: u64,
+    pub(crate) disk_bytes: u64,
     /// Wakes the task that writes.
     pub(crate) writer: Arc<Notify>,
     pub(crate) member: Doorkeeper,
@@ -32,7 +33,7 @@ pub(crate) struct ValueSettings {
 
 impl ValueSettings {
     pub(super) fn values_in(&self, files: Box<dyn BlobStore>) -> Arc<Values> {
-        let values = Values::new(files, self.cache_bytes);
+        let values = Values::new(files, self.cache_bytes).on_disk_of(self.disk_bytes);
         values.ask(peers::of(Arc::clone(&self.member), self.runtime.clone()));
         Arc::new(values)
     }
@@ -280,6 +281,24 @@ mod tests {
         }
     }
 
+    fn machine(cache_bytes: u64, disk_bytes: u64) -> Machine {
+        let ((writer, member), runtime) = (Default::default(), Handle::current());
+        let value_files = Some(ValueSettings { cache_bytes, disk_bytes, writer, member, runtime });
+        let mut machine = Machine { value_files, ..Machine::default() };
+        machine.take_blob_store(Box::new(Full::default()));
+        machine
+    }
+
+    #[tokio::test]
+    async fn values_are_due_long_before_they_would_use_up_the_reserve_of_a_small_disk() {
+        for (disk_bytes, is_due) in [(100 << 20, true), (1 << 30, false)] {
+            let (mut machine, value) = (machine(1 << 30, disk_bytes), &vec![0; 1 << 20]);
+            let put = Command::Put(PutRequest { key: b"k", value, ..PutRequest::default() });
+            machine.apply(EntryId::ZERO, &put.encode()).unwrap();
+            assert_eq!(machine.store.values().unwrap().is_due(), is_due);
+        }
+    }
+
     #[tokio::test]
     async fn a_member_that_loads_a_whole_snapshot_waits_for_a_full_disk() {
         let mut source = Machine::default();
@@ -289,10 +308,7 @@ mod tests {
             let put = Command::Put(PutRequest { key, value, ..PutRequest::default() });
             source.apply(EntryId::ZERO, &put.encode()).unwrap();
         }
-        let ((writer, member), runtime) = (Default::default(), Handle::current());
-        let value_files = Some(ValueSettings { cache_bytes: 0, writer, member, runtime });
-        let mut machine = Machine { value_files, ..Machine::default() };
-        machine.take_blob_store(Box::new(Full::default()));
+        let mut machine = machine(0, u64::MAX);
         machine.restore(&mut *source.snapshot().unwrap()).unwrap();
         assert!(machine.store.values().unwrap().stats().written_bytes >= 256 << 20);
     }
