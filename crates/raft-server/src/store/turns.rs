@@ -221,6 +221,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn reads_of_files_leave_turns_to_other_connections_and_to_peers() {
+        for work in [Work::Load, Work::Loaded(1 << 20)] {
+            let (member, greedy) = (Turns::of_member(), Turns::of_connection());
+            let take = |own, work| member.wait(own, work).now_or_never();
+            let _taken: Vec<_> = std::iter::from_fn(|| take(Some(&greedy), work)).collect();
+            let others: Vec<_> = std::iter::from_fn(|| take(None, work)).collect();
+            assert!(!others.is_empty() && take(None, Work::Copy).is_some());
+        }
+    }
+
+    #[tokio::test]
     async fn a_connection_with_many_heavy_writes_delays_others_by_one_and_light_ones_not_at_all() {
         let [member, greedy, modest] = [(); 3].map(|()| Turns::new(2));
         let heavy = Work::Write(weight_of(u64::MAX));
