@@ -77,17 +77,18 @@ pub fn force_new_cluster(
     identity: Identity,
     term: Term,
 ) -> Result<NewCluster, ForceNewClusterError> {
-    force_new_cluster_with(source, target, identity, term, false)
+    force_new_cluster_with(source, target, identity, term, None)
 }
 
-/// As [`force_new_cluster`]. A state machine that holds its blobs can start without some.
+/// As [`force_new_cluster`]. A state machine that holds its blobs can start without some: with
+/// `salvaged_to`, lost blobs are left out, and so is the log after that entry.
 #[doc(hidden)]
 pub fn force_new_cluster_with(
     source: &mut dyn Storage,
     target: &mut dyn Storage,
     identity: Identity,
     term: Term,
-    accepts_lost_blobs: bool,
+    salvaged_to: Option<EntryId>,
 ) -> Result<NewCluster, ForceNewClusterError> {
     if let Some(disk) = target.identity() {
         return Err(ForceNewClusterError::NotBlank { disk });
@@ -124,18 +125,19 @@ pub fn force_new_cluster_with(
     let snapshot = restored.snapshot.as_ref();
     let base = match snapshot {
         Some(snapshot) => {
-            Base::Installed(copy_snapshot(source, target, snapshot, &alone, accepts_lost_blobs)?)
+            Base::Installed(copy_snapshot(source, target, snapshot, &alone, salvaged_to.is_some())?)
         }
         None => Base::Created(alone.clone()),
     };
     let first = snapshot.map_or(restored.base, |snapshot| snapshot.last_included);
     let mut log = Copy { target, term, base: Some(base) };
     log.write(Vec::new(), first)?;
-    log.entries(source, first, restored.last)?;
-    let id = EntryId::new(term, restored.last.index.next());
+    let last = salvaged_to.unwrap_or(restored.last);
+    log.entries(source, first, last)?;
+    let id = EntryId::new(term, last.index.next());
     let membership = alone.brought_by(id);
     log.write(vec![Entry { id, payload: Payload::membership(&membership) }], id)?;
-    Ok(NewCluster { taken_over: restored.last, membership })
+    Ok(NewCluster { taken_over: last, membership })
 }
 
 /// Copies a snapshot with the new membership, which gives it another id.

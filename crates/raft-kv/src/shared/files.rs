@@ -126,7 +126,8 @@ impl SharedStore {
         frozen.read_path(action).map_err(|error| {
             FatalError::new(format!(
                 "{error}; a transaction compares it, and no other member has sent a copy: start \
-                 those that are down, or treat this disk as lost"
+                 those that are down, or treat this disk as lost; for the last member, see raftd \
+                 recover --accept-damaged-values"
             ))
         })
     }

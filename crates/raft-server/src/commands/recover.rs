@@ -9,6 +9,7 @@
 pub mod compare;
 pub mod output;
 mod probes;
+mod replay;
 pub mod survey;
 pub mod write;
 
@@ -20,8 +21,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use raft_runtime::{
-    Disk as _, FileStorage, GroupId, NodeId, Protection, RealDisk, SnapshotError, StartError,
-    Storage as _, StorageError, Tls,
+    Disk as _, EntryId, FileStorage, GroupId, NodeId, Protection, RealDisk, SnapshotError,
+    StartError, Storage as _, StorageError, Tls,
 };
 
 use self::compare::{Comparison, Evidence, compare};
@@ -75,6 +76,9 @@ those members instead; if a backup is newer than the survivors, use 'raftd resto
   --accept-damaged-values
         Recover although files of values are damaged. Start the member with --incremental-snapshots:
         it names the keys, which have to be written or deleted before others can join.
+  --accept-data-loss
+        With that flag: if a transaction in the log tests a damaged value with less or greater, drop
+        it and all later writes.
   --json
         Print the result as JSON.
   --unsafe-forget-lost-members
@@ -92,6 +96,8 @@ pub struct RecoverOptions {
     pub protection: Protection,
     /// Whether values that cannot be read are left out.
     pub accepts_damage: bool,
+    /// Whether the entries that cannot be applied without those values are left out too.
+    pub accepts_loss: bool,
     /// The task.
     pub task: Task,
 }
@@ -116,7 +122,7 @@ pub enum Task {
     },
 }
 
-const FLAGS: [Flag; 10] = [
+const FLAGS: [Flag; 11] = [
     Flag { name: "data-dir", kind: Kind::Value, example: "/var/lib/raftd/n1" },
     Flag { name: "survivors", kind: Kind::List, example: "n2.report,n3.report" },
     Flag { name: "lost", kind: Kind::List, example: "91bc3c398fb3c146" },
@@ -125,6 +131,7 @@ const FLAGS: [Flag; 10] = [
     Flag { name: "peer-key-file", kind: Kind::Value, example: "/etc/raftd/peer.key" },
     Flag { name: "peer-trusted-ca-file", kind: Kind::Value, example: "/etc/raftd/peer-ca.crt" },
     Flag { name: "accept-damaged-values", kind: Kind::Switch, example: "true" },
+    Flag { name: "accept-data-loss", kind: Kind::Switch, example: "true" },
     Flag { name: "json", kind: Kind::Switch, example: "true" },
     Flag { name: "unsafe-forget-lost-members", kind: Kind::Switch, example: "true" },
 ];
@@ -201,6 +208,7 @@ impl RecoverOptions {
             data_dir,
             protection,
             accepts_damage: parsed.is_on("accept-damaged-values"),
+            accepts_loss: parsed.is_on("accept-data-loss"),
             task,
         })
     }
@@ -227,6 +235,12 @@ pub enum RecoverError {
         /// What is wrong.
         damage: String,
     },
+    /// The end of the log needs a damaged value.
+    #[error(
+        "{0}: recover from another member or copy its snapshots/*.blobs, restore a backup, or drop \
+         these writes with --accept-data-loss"
+    )]
+    Inapplicable(String),
     /// It was recovered before.
     #[error(
         "data directory {directory} was recovered into {}, which belongs to cluster {}: start the \
@@ -303,9 +317,11 @@ impl RecoverError {
     /// The exit status of the program: 2 for a refusal, 1 for a failure.
     fn exit_status(&self) -> u8 {
         match self {
-            Self::Running(_) | Self::Damaged { .. } | Self::Fenced { .. } | Self::Report { .. } => {
-                2
-            }
+            Self::Running(_)
+            | Self::Inapplicable(_)
+            | Self::Damaged { .. }
+            | Self::Fenced { .. }
+            | Self::Report { .. } => 2,
             Self::NoDirectory(_)
             | Self::NotEmpty(_)
             | Self::Encrypted { .. }
@@ -413,7 +429,7 @@ fn compare_and_act(
     options: &RecoverOptions,
     owner: Option<Owner>,
 ) -> Result<CommandOutput, RecoverError> {
-    let RecoverOptions { data_dir, protection, accepts_damage, task } = options;
+    let RecoverOptions { data_dir, protection, accepts_damage, task, .. } = options;
     let Task::Recover { survivors, lost, to, is_json, is_act } = task else {
         return survey(data_dir);
     };
@@ -433,7 +449,9 @@ fn compare_and_act(
     let surveyed = brought.iter().map(|(_, report)| report.node()).chain([report.node()]);
     let stopped = surveyed.chain(lost.iter().copied()).collect();
     let answers = probe_all(&addresses(&log, &brought), &stopped, protection)?;
-    let evidence = Evidence { own: &report, log: &log, brought: &brought, answers: &answers, lost };
+    let cut = if *accepts_damage { cut_of(options, &mut source)? } else { None };
+    let evidence =
+        Evidence { own: &report, log: &log, brought: &brought, answers: &answers, lost, cut };
     let found = compare(&evidence);
     let mut document = output::document(&evidence, &found);
     let mut text = output::describe(&evidence, &found);
@@ -459,14 +477,8 @@ fn compare_and_act(
         let to = std::path::absolute(to);
         let to = to.map_err(|error| RecoverError::Io { path: data_dir.clone(), error })?;
         let now = clock::unix_seconds();
-        let plan = Plan {
-            from: &from,
-            to: &to,
-            term: found.term,
-            now,
-            compared,
-            accepts_damage: *accepts_damage,
-        };
+        let salvaged_to = accepts_damage.then_some(found.last);
+        let plan = Plan { from: &from, to: &to, term: found.term, now, compared, salvaged_to };
         let made = missing(&to);
         let done = act(&mut source, &plan)?;
         give(owner, &to, &made);
@@ -481,6 +493,21 @@ fn compare_and_act(
     text.push_str(&next(&found, done.as_ref(), to));
     let out = if *is_json { format!("{document:#}\n") } else { text };
     Ok(CommandOutput { out, status: if may_act { 0 } else { 2 } })
+}
+
+/// The entry after which the log of a member with damaged values has to be cut, if any.
+fn cut_of(
+    options: &RecoverOptions,
+    source: &mut FileStorage,
+) -> Result<Option<EntryId>, RecoverError> {
+    let found = replay::last_applicable(source).map_err(|error| RecoverError::Io {
+        path: options.data_dir.clone(),
+        error: io::Error::other(format!("cannot replay the log: {}", chain(&*error))),
+    })?;
+    match found {
+        Some((_, why)) if !options.accepts_loss => Err(RecoverError::Inapplicable(why)),
+        found => Ok(found.map(|(last, _)| last)),
+    }
 }
 
 /// Locks and opens a survivor, and reads the snapshot that its log begins after: the log was read

@@ -44,7 +44,7 @@ use crate::member::state_machine::Machine;
 
 pub mod drill;
 mod etcd;
-mod files;
+pub(super) mod files;
 mod point;
 mod replay;
 

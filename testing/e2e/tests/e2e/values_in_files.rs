@@ -323,12 +323,53 @@ async fn a_replay_that_orders_a_damaged_value_gets_it_from_a_peer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_stops_instead_of_guessing_the_order_of_a_lost_value() {
+async fn a_member_does_not_guess_the_order_of_a_lost_value_and_recover_cuts_the_log_on_request() {
     let (mut cluster, place) = with_damage_under_a_compare(1).await;
     assert!(!raft_tests::ended(cluster.process(0)).await.success());
     let line = cluster.log(0).wait_for(0, "a transaction compares it").await;
     assert!(line.contains(&place) && line.contains("k07"), "{line}");
     cluster.forget_ended();
+
+    let refused = recover(&cluster, &["--accept-damaged-values"]).await.unwrap_err();
+    assert!(refused.contains("--accept-data-loss"), "{refused}");
+    let said = recover(&cluster, &["--accept-damaged-values", "--accept-data-loss"]).await.unwrap();
+    assert!(said.contains("every write after entry") && said.contains("--bump-revision"), "{said}");
+    start_recovered(&mut cluster).await;
+    let client = cluster.client(0);
+    let others = pb::RangeRequest { key: "last".into(), range_end: "p".into(), ..all() };
+    let found = eventually("a read", || client.range(others.clone())).await.kvs;
+    assert_eq!(
+        found.iter().map(|kv| (&kv.key[..], kv.version)).collect::<Vec<_>>(),
+        [(&b"other"[..], 1)]
+    );
+    assert!(client.read("k08").await.unwrap() == Some(value(8)));
+}
+
+/// Recovers the first member. A refusal has to leave no new directory, and no fence.
+async fn recover(cluster: &Cluster, flags: &[&str]) -> Result<String, String> {
+    let (old, new) = (cluster.data_dir(0), cluster.dir().join("new"));
+    let places = [format!("--data-dir={}", old.display()), format!("--to={}", new.display())];
+    let words = ["recover", "--unsafe-forget-lost-members", &places[0], &places[1]];
+    let words: Vec<_> = words.iter().chain(flags).map(ToString::to_string).collect();
+    let ended = run(&words, &[]).await;
+    assert_eq!([new.exists(), old.join("RECOVERED").exists()], [ended.status.success(); 2]);
+    if ended.status.success() { Ok(format!("{ended:?}")) } else { Err(format!("{ended:?}")) }
+}
+
+async fn start_recovered(cluster: &mut Cluster) {
+    cluster.wipe(0);
+    fs::rename(cluster.dir().join("new"), cluster.data_dir(0)).unwrap();
+    cluster.restart(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_without_the_flag_names_it_as_the_remedy_for_a_damaged_value() {
+    let mut cluster = filled(1, 0).await;
+    cluster.kill(0).await;
+    spoil(&cluster, 7);
+    cluster.set_flags(0, &[format!("{FLAG}=false")]);
+    let ended = run(&cluster.arguments(0), &[]).await;
+    assert!(format!("{ended:?}").contains("with --incremental-snapshots it starts"), "{ended:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -377,31 +418,20 @@ async fn clients_that_do_not_read_keep_no_values_from_others() {
 async fn a_survivor_with_damaged_and_lost_files_is_recovered_only_on_request() {
     for is_lost in [false, true] {
         let mut cluster = filled(2, 0).await;
+        // The replay needs an intact value from the old files.
+        let intact = if is_lost { 0 } else { 2 };
+        cluster.client(0).txn(guarded(intact, CompareResult::Less, value(8))).await.unwrap();
         cluster.kill_all().await;
         spoil(&cluster, 7);
         is_lost.then(|| fs::remove_file(place_of(&cluster, 7).0).unwrap());
-        let (old, new) = (cluster.data_dir(0), cluster.dir().join("new"));
-        let recover = async |accepts: bool| {
-            let words = [
-                "recover".to_owned(),
-                format!("--data-dir={}", old.display()),
-                format!("--to={}", new.display()),
-                format!("--accept-damaged-values={accepts}"),
-                "--unsafe-forget-lost-members".to_owned(),
-            ];
-            run(&words, &[]).await
-        };
-        let refused = format!("{:?}", recover(false).await);
-        assert!(refused.contains("--accept-damaged-values") && !new.exists(), "{refused}");
-        let recovered = recover(true).await;
-        assert!(recovered.status.success(), "{recovered:?}");
-        cluster.wipe(0);
-        fs::rename(new, old).unwrap();
-        cluster.restart(0).await;
+        let refused = recover(&cluster, &[]).await.unwrap_err();
+        assert!(refused.contains("--accept-damaged-values"), "{refused}");
+        recover(&cluster, &["--accept-damaged-values"]).await.unwrap();
+        start_recovered(&mut cluster).await;
         until(&cluster, "raftd_value_damaged ", |count| count == 1 || is_lost && count > 0).await;
         let client = cluster.client(0);
         assert_eq!(client.read("k07").await.unwrap_err().code(), Code::Unavailable);
-        let intact = if is_lost { 0 } else { 2 };
+        assert!(client.read("other").await.unwrap().is_some());
         assert!(client.read(&format!("k0{intact}")).await.unwrap() == Some(value(intact)));
     }
 }
@@ -436,6 +466,21 @@ async fn members_that_were_restored_with_and_without_files_form_one_cluster_with
             has_values(&cluster.client(member)).await;
             assert!(cluster.log(member).find("differs").is_none());
         }
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_of_more_than_the_memory_names_the_flag() {
+    let cluster = Cluster::prepare(Settings { members: 1, ..Settings::default() });
+    let file = cluster.dir().join("backup");
+    // The file has no blocks, and its first bytes end the restore.
+    fs::File::create(&file).unwrap().set_len(1 << 42).unwrap();
+    for has_flag in [false, true] {
+        let words = vec!["restore".to_owned(), file.display().to_string()];
+        let flag = vec![format!("{FLAG}={has_flag}")];
+        let ended = format!("{:?}", run(&[words, cluster.arguments(0), flag].concat(), &[]).await);
+        assert_eq!(ended.contains("need not fit into that"), !has_flag, "{ended}");
     }
 }
 

@@ -39,6 +39,8 @@ pub struct Evidence<'a> {
     pub answers: &'a [Answer],
     /// Members to abandon although they answer.
     pub lost: &'a BTreeSet<NodeId>,
+    /// The last entry that can be applied here, if the next one needs a damaged value.
+    pub cut: Option<EntryId>,
 }
 
 /// A reason to refuse the recovery, with a code for programs.
@@ -79,6 +81,8 @@ pub enum Loss {
     /// A survivor without which the lost members are not a quorum acknowledged entries before they
     /// were durable.
     Unsynced,
+    /// The log is cut before an entry that needs a damaged value.
+    Cut,
 }
 
 /// The result of the comparison.
@@ -105,7 +109,7 @@ pub struct Comparison {
 
 /// Compares the logs of all survivors.
 pub fn compare(evidence: &Evidence<'_>) -> Comparison {
-    let Evidence { own, log, brought, .. } = *evidence;
+    let Evidence { own, log, brought, cut, .. } = *evidence;
     let of_this_cluster: Vec<&Report> = std::iter::once(own)
         .chain(brought.iter().map(|(_, report)| report))
         .filter(|report| report.owner.cluster == own.owner.cluster)
@@ -132,7 +136,9 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
         .collect();
     let mut refusals = reports_refused(evidence);
     refusals.extend(log_refused(evidence, best, &logs));
-    if log.last != EntryId::ZERO {
+    // A start is no remedy for the only voter if it stops at an entry.
+    let is_stuck = cut.is_some() && membership.has_quorum(|node| node == own.node());
+    if log.last != EntryId::ZERO && !is_stuck {
         refusals.extend(quorum_refused(&logs, &membership, &fates));
     }
     refusals.extend(repair_refused(evidence, &membership, &fates));
@@ -145,9 +151,9 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
     Comparison {
         refusals,
         commit: commit.index,
-        last: log.last,
+        last: cut.unwrap_or(log.last),
         shared: shared.collect(),
-        loss: loss(&membership, &fates, &logs),
+        loss: cut.map_or_else(|| loss(&membership, &fates, &logs), |_| Loss::Cut),
         term: logs.iter().map(|(_, _, log)| log.term).max().unwrap_or_default().next(),
         fates,
         membership,

@@ -182,6 +182,10 @@ fn lost(found: &Comparison) -> String {
                         that no disk went back to an older copy";
             return text.to_owned();
         }
+        Loss::Cut => {
+            let why = "the next entry tests a damaged value with less or greater";
+            return format!("every write after entry {}: {why}", found.last);
+        }
         Loss::Gone => "the lost members were a majority and may have acknowledged more",
         Loss::Unsynced => {
             "a survivor acknowledged entries before they were durable, and may have been a \

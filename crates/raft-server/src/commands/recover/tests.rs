@@ -60,8 +60,14 @@ fn report(id: u64, log: Result<LogFacts, String>) -> Report {
 fn shown(own: &LogFacts, other: &Report) -> String {
     let (report, brought) = (report(1, Ok(own.clone())), [("2.report".to_owned(), other.clone())]);
     let lost = BTreeSet::new();
-    let evidence =
-        Evidence { own: &report, log: own, brought: &brought, answers: &[], lost: &lost };
+    let evidence = Evidence {
+        own: &report,
+        log: own,
+        brought: &brought,
+        answers: &[],
+        lost: &lost,
+        cut: None,
+    };
     output::describe(&evidence, &compare(&evidence))
 }
 
@@ -73,7 +79,8 @@ fn compared(own: &LogFacts, others: &[Report], answers: &[Answer], lost: &[u64])
         .map(|report| (format!("{}.report", report.node().get()), report.clone()))
         .collect();
     let (report, lost) = (report(1, Ok(own.clone())), lost.iter().map(|id| node(*id)).collect());
-    let evidence = Evidence { own: &report, log: own, brought: &brought, answers, lost: &lost };
+    let evidence =
+        Evidence { own: &report, log: own, brought: &brought, answers, lost: &lost, cut: None };
     let found = compare(&evidence);
     let shown = output::describe(&evidence, &found);
     let document = output::document(&evidence, &found);
@@ -460,8 +467,14 @@ fn member_ids_are_shown_in_hexadecimal() {
     let own = log(&[(1, 1)], 9, 7, FIVE);
     let (report, lost) = (report(1, Ok(own.clone())), BTreeSet::new());
     let answers = [answers(1, identity(0xabcd, 9)), answers(2, identity(0xabcd, 9))];
-    let evidence =
-        Evidence { own: &report, log: &own, brought: &[], answers: &answers, lost: &lost };
+    let evidence = Evidence {
+        own: &report,
+        log: &own,
+        brought: &[],
+        answers: &answers,
+        lost: &lost,
+        cut: None,
+    };
     let shown = output::describe(&evidence, &compare(&evidence));
     assert!(shown.contains("abcd of cluster") && !shown.contains("43981"), "{shown}");
 

@@ -13,7 +13,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use raft_runtime::{ClusterId, FileStorage, Identity, Storage as _, Term, force_new_cluster_with};
+use raft_runtime::{
+    ClusterId, EntryId, FileStorage, Identity, Storage as _, Term, force_new_cluster_with,
+};
 use serde_json::{Value, json};
 
 use super::RecoverError;
@@ -86,8 +88,8 @@ pub struct Plan<'a> {
     pub now: u64,
     /// The comparison, for the audit file.
     pub compared: Value,
-    /// Whether values that cannot be read are left out.
-    pub accepts_damage: bool,
+    /// If values that cannot be read are left out: the last entry that is kept.
+    pub salvaged_to: Option<EntryId>,
 }
 
 /// The result of a recovery.
@@ -131,9 +133,8 @@ pub fn act(source: &mut FileStorage, plan: &Plan<'_>) -> Result<Recovered, Recov
     let mut target = FileStorage::open(&part)
         .map_err(|error| unfinished(raft_runtime::StartError::Storage(error)))?;
     keep_etcd_out(&part).map_err(failed(&part))?;
-    let forced =
-        force_new_cluster_with(source, &mut target, cluster, plan.term, plan.accepts_damage)
-            .map_err(unfinished)?;
+    let forced = force_new_cluster_with(source, &mut target, cluster, plan.term, plan.salvaged_to)
+        .map_err(unfinished)?;
     crate::member::marker::copy_alarm(plan.from, &part).map_err(failed(&part))?;
     let done = Recovered {
         cluster,

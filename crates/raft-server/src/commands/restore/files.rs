@@ -15,9 +15,9 @@ use raft_storage::disk::{Disk, DiskFile, DiskLock, OpenMode, RealDisk};
 
 use crate::config::memory::Memory;
 
-pub(super) struct Files {
+pub(crate) struct Files {
     manager: SnapshotManager,
-    pub(super) values: Arc<Values>,
+    pub(crate) values: Arc<Values>,
     /// What was written before the last sweep.
     swept_bytes: Cell<u64>,
 }
@@ -31,9 +31,14 @@ impl Files {
         SnapshotManager::open(snapshots).map(Self::new)
     }
 
-    /// Files in `TMPDIR`, or else in `/var/tmp`, because `/tmp` is often memory; `None` if memory
-    /// has more room than that.
+    /// Temporary files; `None` if memory has more room than their disk.
     pub(super) fn temporary() -> Option<Self> {
+        let memory = Memory::of_process().bytes();
+        Self::temporary_if(|free_bytes| memory.is_none_or(|memory| memory < free_bytes))
+    }
+
+    /// Files in `TMPDIR`, or else in `/var/tmp`, because `/tmp` is often memory.
+    pub(crate) fn temporary_if(is_enough: impl Fn(u64) -> bool) -> Option<Self> {
         let room = |directory: PathBuf| {
             tempfile::tempfile_in(&directory).ok()?;
             Some((RealDisk.free_bytes(&directory).ok()?, directory))
@@ -41,7 +46,7 @@ impl Files {
         let usual = std::env::var_os("TMPDIR").is_none().then(|| "/var/tmp".into());
         let (free_bytes, directory) =
             usual.into_iter().chain([std::env::temp_dir()]).filter_map(room).max()?;
-        if Memory::of_process().bytes().is_some_and(|memory| memory >= free_bytes) {
+        if !is_enough(free_bytes) {
             return None;
         }
         crate::commands::serve::raise_limit();
@@ -55,7 +60,7 @@ impl Files {
 
     /// Frees the space of compacted values from time to time, because a log may be far larger than
     /// its store.
-    pub(super) fn sweep_if_due(&self, store: &SharedStore) {
+    pub(crate) fn sweep_if_due(&self, store: &SharedStore) {
         let written = self.values.stats().written_bytes;
         if written - self.swept_bytes.get() > SWEEP_BYTES + store.stored().bytes / 4 {
             self.swept_bytes.set(written);

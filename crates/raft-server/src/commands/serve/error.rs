@@ -186,6 +186,10 @@ fn damage_advice(error: &StorageError) -> &'static str {
 
 /// The end of the message about a failed start, if there is a known remedy.
 fn start_advice(error: &StartError) -> &'static str {
+    if matches!(error, StartError::Snapshot(text) if text.contains(".blobs")) {
+        return " from its files of values (with --incremental-snapshots it starts although one is \
+                damaged, and gets a copy from another member)";
+    }
     if matches!(error, StartError::Snapshot(_)) {
         return " from its snapshot (if that is damaged and the other members are a majority, move \
                 the data directory away, start this member with an empty one and readmit it; \

@@ -1,0 +1,60 @@
+//! Finds out how much of its log a member can apply without its damaged values.
+//!
+//! A transaction that orders a lost value has no known outcome, and every later entry depends on
+//! that. So the log is replayed here, with temporary files, before anything is written or fenced.
+
+use std::error::Error;
+use std::slice;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use raft_runtime::{EntryId, FileStorage, GroupId, Storage as _};
+use raft_storage::Applier;
+
+use crate::commands::restore::files::Files;
+use crate::member::state_machine::Machine;
+
+const READ_BYTES: u64 = 1 << 20;
+
+/// Returns the last entry that can be applied, and a text on the rest; `None` if all can be.
+pub(super) fn last_applicable(
+    source: &mut FileStorage,
+) -> Result<Option<(EntryId, String)>, Box<dyn Error>> {
+    let (log, manager) = (source.restore(GroupId::ZERO)?, Arc::new(source.snapshots()?));
+    let Some(snapshot) = &log.snapshot else { return Ok(None) };
+    let files = Files::temporary_if(|_| true).ok_or("set TMPDIR to a writable directory")?;
+    let (old, is_lost) = (manager.blob_store(GroupId::ZERO, 0), Arc::new(AtomicBool::new(false)));
+    let notice = Arc::clone(&is_lost);
+    files.values.ask(Box::new(move |blobs, _| {
+        let copies: Vec<_> = blobs.iter().map(|blob| old.read(blob.id()).ok()).collect();
+        notice.store(copies.contains(&None), Ordering::Relaxed);
+        copies
+    }));
+    let machine = Machine::keeping(Some(&files.values));
+    let (store, mut last) = (machine.store.clone(), snapshot.last_included);
+    let mut data = manager.open_without_blobs(GroupId::ZERO, snapshot)?;
+    let mut applier = Applier::recovered(machine, Some((snapshot, &mut *data)))?;
+    while last.index < log.last.index {
+        let rest = last.index.next()..log.last.index.next();
+        let entries = source.entries(GroupId::ZERO, rest, READ_BYTES)?;
+        entries.first().ok_or_else(|| format!("the log lacks the entry after {last}"))?;
+        for entry in &entries {
+            match applier.replay(slice::from_ref(entry)) {
+                Ok(()) => last = entry.id,
+                Err(_) if is_lost.load(Ordering::Relaxed) => {
+                    let (id, revision) = (entry.id, store.revision());
+                    let why = format!(
+                        "entry {id} tests a damaged value with less or greater, so it and the {} \
+                         entries after it cannot be applied, and the store ends at revision \
+                         {revision}",
+                        log.last.index.get() - id.index.get()
+                    );
+                    return Ok(Some((last, why)));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        files.sweep_if_due(&store);
+    }
+    Ok(None)
+}
