@@ -1,7 +1,8 @@
 //! The blobs of the snapshots of a node: which it has, and in which files.
 //!
 //! * Each group has its own files. A file never changes, and its table says what it holds, so there
-//!   is no list of files: a start reads the tables. Of two copies of a blob, the later one counts.
+//!   is no list of files: a start reads the tables. Of two copies of a blob, the later one counts,
+//!   unless only the earlier is intact.
 //! * A blob counts as stored only once its file and the name of that are durable.
 //! * A blob is compared with its id when it is written, and with the checksum that it had then
 //!   whenever it is read. So the file of another past cannot give a wrong value.
@@ -139,28 +140,37 @@ impl Blobs {
         let table = self.open(group, number).map_err(|error| failed("open", path, &error));
         let table = table.and_then(|file| file::read_table(&*file, path));
         let (rows, bytes) = table.as_ref().map_or((&[][..], 0), |(rows, bytes)| (rows, *bytes));
-        self.add_file(group, number, rows, bytes);
+        let doubles = self.add_file(group, number, rows, bytes);
+        self.prefer_intact(group, &doubles);
         if table.is_err() {
             self.with(group, |stock| stock.unloaded.insert(number));
         }
         table.map(drop)
     }
 
-    /// Records a durable file.
-    fn add_file(&self, group: GroupId, file: u64, rows: &[Row], bytes: u64) {
+    /// Records a durable file. Returns the blobs that were known, with the old and the new place.
+    fn add_file(
+        &self,
+        group: GroupId,
+        file: u64,
+        rows: &[Row],
+        bytes: u64,
+    ) -> Vec<(BlobId, [Place; 2])> {
         self.stored_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.with(group, |stock| {
             stock.files.insert(file, bytes);
-            let mut offset = 0;
+            let (mut offset, mut doubles) = (0, Vec::new());
             for &Row { id, checksum, is_held } in rows {
                 let hold = if is_held { stock.holds.newest } else { 0 };
                 let new =
                     Place { file, offset, checksum, hold, is_suspect: false, is_listed: false };
                 let place = stock.places.entry(id).or_insert(new);
+                doubles.extend((place.file != file).then_some((id, [*place, new])));
                 *place = Place { hold: hold.max(place.hold), is_listed: place.is_listed, ..new };
                 offset += u32::try_from(id.size()).expect("a blob is small");
             }
-        });
+            doubles
+        })
     }
 
     fn groups(&self) -> MutexGuard<'_, BTreeMap<GroupId, Stock>> {

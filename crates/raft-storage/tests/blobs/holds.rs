@@ -70,6 +70,22 @@ fn a_write_replaces_a_rotten_copy_that_no_read_has_found() {
 }
 
 #[test]
+fn of_two_copies_of_a_file_a_start_keeps_the_intact_blobs_of_both() {
+    let node = Node::default();
+    let meta = record(&node.start(), 2, &numbers(0..4)).unwrap();
+    let ((path, first), (_, second)) = (node.find(0).unwrap(), node.find(1).unwrap());
+    let copy = path.with_file_name("0.00000000000000ff.blobs");
+    let mut file = node.0.open(&copy, OpenMode::Create).unwrap();
+    file.write_at(&[std::io::IoSlice::new(&node.blob_files()[&path])], 0).unwrap();
+    node.spoil((path, first));
+    node.spoil((copy, second));
+    let manager = node.start();
+    manager.retain(GROUP, meta.id);
+    manager.remove_old(GROUP);
+    assert_holds(&manager, &meta, &numbers(0..4));
+}
+
+#[test]
 fn scrubs_take_the_files_in_turn_and_name_the_place_of_rot() {
     let node = Node::default();
     let store = node.start().blob_store(GROUP, 0);

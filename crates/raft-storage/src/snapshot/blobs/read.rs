@@ -55,6 +55,22 @@ impl Blobs {
         self.disk.open(&self.path(group, file), OpenMode::Read)
     }
 
+    /// Goes back to the earlier copy of a blob if only that is intact, before a sweep removes it.
+    /// An operator may have brought files from another disk.
+    pub(super) fn prefer_intact(&self, group: GroupId, doubles: &[(BlobId, [Place; 2])]) {
+        let (mut reader, mut buffer) = (BlobReader::new(group), Vec::new());
+        for &(id, [earlier, later]) in doubles {
+            buffer.resize(id.size(), 0);
+            let mut is_intact = |place: Place| {
+                let file = reader.open(self, place.file);
+                file.is_ok_and(|file| read_at(file, PathBuf::new, place, &mut buffer).is_ok())
+            };
+            if !is_intact(later) && is_intact(earlier) {
+                self.with(group, |stock| stock.places.insert(id, earlier));
+            }
+        }
+    }
+
     /// Reads all blobs of a list from the medium, and tells `progress` the size of each.
     ///
     /// # Errors
