@@ -96,17 +96,24 @@ impl BlobStore for Store {
     }
 
     fn write(&self, blobs: &[(BlobId, Bytes)]) -> Result<(), SnapshotError> {
+        let (mut reader, mut found) = (BlobReader::new(self.group), Vec::new());
+        // The caller is about to drop its bytes, so a copy counts only if it can be read.
+        let mut is_here = |id| {
+            found.clear();
+            self.blobs.with(self.group, |stock| stock.keep(id))
+                && reader.read(&self.blobs, id, &mut found).is_ok()
+        };
+        let new: Vec<_> = blobs.iter().filter(|(id, _)| !is_here(*id)).collect();
+        // Each attempt that is bound to fail would take the last space from the log.
+        let bytes: u64 = new.iter().map(|(id, _)| id.size() as u64).sum();
+        if bytes > self.blobs.free_bytes() {
+            let directory = self.blobs.directory.display();
+            return Err(SnapshotError::Io(format!("no space for {bytes} bytes in {directory}")));
+        }
         let mut writer = BlobWriter::new(&self.blobs, self.group);
         writer.is_held = true;
-        let (mut reader, mut found) = (BlobReader::new(self.group), Vec::new());
-        for (id, bytes) in blobs {
-            found.clear();
-            // The caller is about to drop its bytes, so a copy counts only if it can be read.
-            let is_here = self.blobs.with(self.group, |stock| stock.keep(*id))
-                && reader.read(&self.blobs, *id, &mut found).is_ok();
-            if !is_here {
-                writer.push(*id, bytes)?;
-            }
+        for (id, bytes) in new {
+            writer.push(*id, bytes)?;
             if writer.is_full() {
                 writer.close()?;
             }

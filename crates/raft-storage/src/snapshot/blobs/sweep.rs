@@ -257,7 +257,7 @@ impl Blobs {
         Ok(chosen.len() > files.len())
     }
 
-    fn free_bytes(&self) -> u64 {
+    pub(super) fn free_bytes(&self) -> u64 {
         self.disk.free_bytes(&self.directory).unwrap_or(u64::MAX)
     }
 
