@@ -143,7 +143,7 @@ impl Mvcc {
             if ids.is_empty() {
                 return;
             }
-            values.files().keep(&ids).into_iter().for_each(|at| lacks(versions[at], ids[at]));
+            values.keep(&ids).into_iter().for_each(|at| lacks(versions[at], ids[at]));
         }
     }
 

@@ -361,7 +361,7 @@ impl SharedStore {
     /// about how many bytes it frees. Commands are applied meanwhile.
     pub fn revision_that_frees(&self, bytes: u64) -> (i64, u64) {
         let frozen = self.read().mvcc().clone();
-        let (revision, freed) = frozen.revision_that_frees(bytes);
+        let (revision, freed) = frozen.revision_that_frees(bytes, None);
         (revision.get(), freed)
     }
 

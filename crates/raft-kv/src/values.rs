@@ -15,11 +15,10 @@
 //! * Nothing that reads a file is called under the lock of the store.
 
 mod stored;
+mod unwritten;
 
 use core::fmt;
-use core::mem::take;
 use core::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe};
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 
@@ -30,6 +29,7 @@ use raft_core::{BlobId, BlobStore, SnapshotError};
 
 pub(crate) use self::stored::{Pass, StoredValue};
 pub use self::stored::{StoredBlob, ValueError};
+use self::unwritten::Unwritten;
 use crate::mvcc::{as_u64, blob_id};
 
 /// The large values of a store.
@@ -96,27 +96,6 @@ enum Count {
     Needed,
 }
 
-#[derive(Default)]
-struct Unwritten {
-    open: Batch,
-    /// What is being written, or has failed. A blob that is added again goes into the open batch,
-    /// because this one may have been put under an earlier hold.
-    closed: Option<Arc<Batch>>,
-}
-
-/// Blobs in the order of their revisions, in which watches and backups read them.
-#[derive(Default)]
-struct Batch {
-    blobs: Vec<(BlobId, Bytes)>,
-    positions: BTreeMap<BlobId, usize>,
-}
-
-impl Batch {
-    fn get(&self, id: BlobId) -> Option<Bytes> {
-        Some(self.blobs[*self.positions.get(&id)?].1.clone())
-    }
-}
-
 /// The values of a state, which stay readable while this exists.
 ///
 /// Keys and answers may contain one. It hides its locks, so that they stay safe to unwind, and
@@ -161,6 +140,9 @@ const SHARD_BYTES: u64 = 32 << 20;
 
 /// With so many unwritten bytes a write is due, unless the cache or the disk is small.
 const BATCH_BYTES: u64 = 32 << 20;
+
+/// So many bytes are written at once, which is one file.
+const PART_BYTES: u64 = 2 * BATCH_BYTES;
 
 /// From here on commands leave the thread of the node, long before they have to wait.
 const QUICK_BYTES_MAX: u64 = 2 * BATCH_BYTES;
@@ -267,24 +249,34 @@ impl Values {
         if self.unwritten_bytes() < least_bytes(*retry) {
             return Ok(());
         }
-        let written = self.write_closed().and_then(|()| {
-            let mut unwritten = self.unwritten_mut();
-            unwritten.closed = Some(Arc::new(take(&mut unwritten.open)));
-            drop(unwritten);
-            self.write_closed()
-        });
+        let written = self.write_all();
         *retry = if written.is_ok() { 0 } else { self.unwritten_bytes() + BATCH_BYTES };
         written
     }
 
-    fn write_closed(&self) -> Result<(), SnapshotError> {
-        let Some(batch) = self.unwritten_mut().closed.clone() else { return Ok(()) };
-        self.files.write(&batch.blobs)?;
-        let bytes = batch.blobs.iter().map(|(id, _)| as_u64(id.size())).sum();
-        batch.blobs.iter().for_each(|(id, blob)| self.cache.insert(*id, blob.clone()));
-        self.unwritten_mut().closed = None;
-        self.unwritten_bytes.fetch_sub(bytes, Relaxed);
-        self.count(Count::WrittenBytes, bytes);
+    fn write_all(&self) -> Result<(), SnapshotError> {
+        let garbage = self.unwritten_mut().drop_garbage();
+        self.unwritten_bytes.fetch_sub(garbage, Relaxed);
+        let mut waiting = self.unwritten.read().unwrap_or_else(PoisonError::into_inner).list();
+        // Watches and backups read the values in the order of their revisions.
+        waiting.sort_unstable_by_key(|(added, _)| *added);
+        let mut waiting = waiting.into_iter().peekable();
+        // A part leaves memory before the next is written, for which the disk may have no room.
+        while waiting.peek().is_some() {
+            let (mut numbers, mut blobs, mut bytes) = (Vec::new(), Vec::new(), 0);
+            while let Some((added, blob)) = waiting.next_if(|_| bytes < PART_BYTES) {
+                bytes += as_u64(blob.0.size());
+                numbers.push(added);
+                blobs.push(blob);
+            }
+            self.files.write(&blobs)?;
+            for ((id, blob), added) in blobs.into_iter().zip(numbers) {
+                self.cache.insert(id, blob);
+                let removed = self.unwritten_mut().remove(id, added);
+                self.unwritten_bytes.fetch_sub(removed, Relaxed);
+            }
+            self.count(Count::WrittenBytes, bytes);
+        }
         Ok(())
     }
 
@@ -328,8 +320,7 @@ impl Values {
     }
 
     pub(crate) fn unwritten(&self, id: BlobId) -> Option<Bytes> {
-        let unwritten = self.unwritten.read().unwrap_or_else(PoisonError::into_inner);
-        unwritten.open.get(id).or_else(|| unwritten.closed.as_ref()?.get(id))
+        self.unwritten.read().unwrap_or_else(PoisonError::into_inner).get(id)
     }
 
     /// Reads a blob that is not in memory.
@@ -370,12 +361,16 @@ impl Values {
     }
 
     pub(crate) fn add(&self, id: BlobId, bytes: impl FnOnce() -> Bytes) {
-        let Batch { blobs, positions } = &mut self.unwritten_mut().open;
-        positions.entry(id).or_insert_with(|| {
-            self.unwritten_bytes.fetch_add(as_u64(id.size()), Relaxed);
-            blobs.push((id, bytes()));
-            blobs.len() - 1
-        });
+        let mut unwritten = self.unwritten_mut();
+        // The count changes under the lock, so that no write can lower it first.
+        self.unwritten_bytes.fetch_add(unwritten.add(id, bytes), Relaxed);
+        drop(unwritten);
+    }
+
+    /// Puts blobs under all holds. Returns the positions of those that no file has intact.
+    pub(crate) fn keep(&self, ids: &[BlobId]) -> Vec<usize> {
+        self.unwritten_mut().keep(ids);
+        self.files.keep(ids)
     }
 
     /// Whether no command of the next batch has to [`make_room`](Self::make_room).
@@ -384,7 +379,10 @@ impl Values {
     }
 
     pub(crate) fn hold(self: &Arc<Self>) -> Arc<Held> {
-        Arc::new(Held(Box::new(Hold(Arc::clone(self), AssertUnwindSafe(self.files.hold())))))
+        let of_files = AssertUnwindSafe(self.files.hold());
+        let held = Arc::new(Held(Box::new(Hold(Arc::clone(self), of_files))));
+        self.unwritten_mut().note_hold(&held);
+        held
     }
 
     fn unwritten_bytes(&self) -> u64 {

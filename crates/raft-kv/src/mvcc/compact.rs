@@ -16,7 +16,9 @@
 //!   differ.
 //! * Each change is looked at twice at most in its life, however often the store is compacted.
 
-use super::{CHANGE_BYTES, Change, Mvcc, Revision, SLOT_BYTES, Version, Written, version_bytes};
+use super::{
+    CHANGE_BYTES, Change, Mvcc, Revision, SLOT_BYTES, Version, Written, as_u64, version_bytes,
+};
 use crate::{CompactionRequest, CompactionResponse, RequestError};
 
 impl Mvcc {
@@ -75,8 +77,17 @@ impl Mvcc {
     }
 
     /// The oldest revision whose compaction frees this many bytes, or else the newest one; and the
-    /// bytes that it frees.
-    pub(crate) fn revision_that_frees(&self, bytes: u64) -> (Revision, u64) {
+    /// bytes that it frees. With `blob_bytes`, a stored blob counts as so many.
+    pub(crate) fn revision_that_frees(
+        &self,
+        bytes: u64,
+        blob_bytes: Option<u64>,
+    ) -> (Revision, u64) {
+        let bytes_of = |version: &Version| {
+            version.stored_ids().fold(version_bytes(version), |all, id| {
+                blob_bytes.map_or(all, |bytes| all + bytes - as_u64(id.size()))
+            })
+        };
         let (mut last, mut freed) = (self.compacted.max(Revision::FRESH), 0);
         for Change { version, replaced } in self.changes_from(self.compacted.next()) {
             if freed >= bytes && version.modified() != last {
@@ -84,7 +95,7 @@ impl Mvcc {
             }
             last = version.modified();
             freed += if version.is_tombstone() { tombstone_bytes(version) } else { CHANGE_BYTES };
-            freed += replaced.as_ref().filter(|old| !old.is_tombstone()).map_or(0, version_bytes);
+            freed += replaced.as_ref().filter(|old| !old.is_tombstone()).map_or(0, bytes_of);
         }
         (self.revision, freed)
     }

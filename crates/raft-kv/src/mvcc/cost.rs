@@ -70,8 +70,9 @@ impl<'a> Cost<'a> {
             let keys = keys_in(range, store) * (1 + as_u64(len / COMPARED_BYTES_PER_KEY));
             let uncertain = u64::from(!compare.range_end.is_empty());
             let may_read = compare.orders_values() && store().held.is_some();
-            let ordered = if may_read { keys_in(range, store) } else { 0 };
-            let reads_files = may_read && has_stored(range, ordered, store);
+            let live = || as_u64(store().index.count_live(KeyRange::new(range.0, range.1)));
+            let ordered = if may_read { live().max(1) } else { 0 };
+            let reads_files = may_read && has_stored(range, keys_in(range, store), store);
             Self { applied: keys, uncertain, ordered, reads_files, ..Self::one(range, keys) }
         });
         let [success, failure] = [&txn.success, &txn.failure].map(|ops| {
@@ -84,6 +85,7 @@ impl<'a> Cost<'a> {
     pub(crate) fn of_range(range: &RangeRequest<'a>, keys: u64, store: Store<'_>) -> Self {
         let bounds = (range.key, range.range_end);
         let reads_files = range.sort_target == SortTarget::Value
+            && !range.count_only
             && store().held.is_some()
             && (range.revision > 0 || has_stored(bounds, keys_in(bounds, store), store));
         Self { read: keys, reads_files, ..Self::one(bounds, keys) }

@@ -250,7 +250,7 @@ fn a_compaction_at_a_deletion_frees_all_and_changes_no_hash() {
         let mut mvcc = Mvcc::default();
         (0..300).for_each(|number| put(&mut mvcc, &key(number), value));
         delete(&mut mvcc, b"key/", b"key0");
-        let (revision, freed) = mvcc.revision_that_frees(mvcc.bytes() / 2);
+        let (revision, freed) = mvcc.revision_that_frees(mvcc.bytes() / 2, None);
         assert_eq!((revision, freed), (mvcc.revision, mvcc.bytes()));
         compact(&mut mvcc, 0);
         let (frozen, before) = (mvcc.clone(), digest(&mvcc));

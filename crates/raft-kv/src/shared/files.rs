@@ -66,9 +66,24 @@ impl SharedStore {
         if let Some(values) = self.values() {
             return (id.size() <= Blob::BYTES_MAX).then(|| values.read_here(id).ok())?;
         }
-        let version = self.read().mvcc().version_at(key, Revision::new(revision))?.clone();
-        let Value::Bytes(value) = version.value() else { return None };
-        value.chunks(Blob::BYTES_MAX).find(|it| blob_id(it) == id).map(Bytes::copy_from_slice)
+        let (frozen, revision) = (self.read().mvcc().clone(), Revision::new(revision));
+        // The key is left out if it is long, and the same revision may have deleted it again.
+        let changed = frozen.changes_from(revision).map(|change| &change.version);
+        let changed = changed.take_while(|it| it.modified() == revision);
+        let changed = changed.filter(|it| key.is_empty() || it.key() == key);
+        frozen.version_at(key, revision).into_iter().chain(changed).find_map(|version| {
+            let Value::Bytes(value) = version.value() else { return None };
+            let is_it = |blob: &&[u8]| blob.len() == id.size() && blob_id(blob) == id;
+            value.chunks(Blob::BYTES_MAX).find(is_it).map(Bytes::copy_from_slice)
+        })
+    }
+
+    /// Like [`revision_that_frees`](Self::revision_that_frees), for memory, in which a stored blob
+    /// takes only `blob_bytes`.
+    pub fn revision_that_frees_memory(&self, bytes: u64, blob_bytes: u64) -> (i64, u64) {
+        let frozen = self.read().mvcc().clone();
+        let (revision, freed) = frozen.revision_that_frees(bytes, Some(blob_bytes));
+        (revision.get(), freed)
     }
 
     /// A source with as many bytes as a whole snapshot, which reads no file.
@@ -137,11 +152,12 @@ impl SharedStore {
 mod tests {
     use std::sync::{Mutex, Weak};
 
-    use raft_core::{BlobStore, SnapshotError};
+    use raft_core::{BlobStore, EntryId, SnapshotError, StateMachine as _};
 
     use super::*;
+    use crate::{Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest};
 
-    /// Files without blobs, which know their holds.
+    /// Files without blobs and without room, which know their holds.
     #[derive(Clone, Default)]
     struct Holds(Arc<Mutex<Vec<Weak<()>>>>);
 
@@ -159,7 +175,7 @@ mod tests {
         }
 
         fn write(&self, _: &[(BlobId, Bytes)]) -> Result<(), SnapshotError> {
-            Ok(())
+            Err(SnapshotError::io("the disk is full"))
         }
 
         fn keep(&self, _: &[BlobId]) -> Vec<usize> {
@@ -175,6 +191,62 @@ mod tests {
         fn failures(&self) -> u64 {
             0
         }
+    }
+
+    fn put(store: &mut SharedStore, key: &[u8], byte: u8) {
+        let put = PutRequest { key, value: &[byte; 2000], ..PutRequest::default() };
+        store.apply(EntryId::ZERO, &Command::Put(put).encode()).unwrap();
+    }
+
+    #[test]
+    fn compacted_values_leave_memory_after_their_last_reader_although_no_file_takes_them() {
+        let values = Arc::new(Values::new(Box::new(Holds::default()), 0));
+        let mut store = SharedStore::new();
+        store.keep_values_in(Arc::clone(&values));
+        (0..5).for_each(|byte| put(&mut store, b"k", byte));
+        let mut reader = Some(store.snapshot().unwrap());
+        store.apply(EntryId::ZERO, &crate::forget(store.revision())).unwrap();
+        store.reclaim(usize::MAX);
+        drop(store.review_values());
+        for left in [5 * 2000, 2000] {
+            assert!(values.write().is_err());
+            assert_eq!(values.stats().unwritten_bytes, left);
+            reader.take();
+        }
+    }
+
+    #[test]
+    fn a_stored_value_frees_only_its_place_in_the_index_when_it_is_compacted() {
+        let mut store = SharedStore::new();
+        store.keep_values_in(Arc::new(Values::new(Box::new(Holds::default()), 0)));
+        (0..4).for_each(|byte| put(&mut store, b"k", byte));
+        let (_, memory) = store.revision_that_frees_memory(u64::MAX, 100);
+        assert_eq!(store.revision_that_frees(u64::MAX).1 - memory, 3 * (2000 - 100));
+    }
+
+    #[test]
+    fn a_store_in_memory_finds_a_blob_for_a_peer_without_its_key() {
+        let mut store = SharedStore::new();
+        (0..3).for_each(|byte| put(&mut store, b"k", byte));
+        let copy = store.copy_of_blob(blob_id(&[1; 2000]), b"", 3);
+        assert_eq!(copy.as_deref(), Some(&[1; 2000][..]));
+    }
+
+    #[test]
+    fn the_values_that_a_compare_may_read_do_not_include_deleted_keys() {
+        let mut store = SharedStore::new();
+        store.keep_values_in(Arc::new(Values::new(Box::new(Holds::default()), 0)));
+        for key in (0..1000_u16).map(u16::to_be_bytes) {
+            put(&mut store, &key, 0);
+            let delete = DeleteRangeRequest { key: &key, ..DeleteRangeRequest::default() };
+            if key[1] % 100 != 0 {
+                store.apply(EntryId::ZERO, &Command::DeleteRange(delete).encode()).unwrap();
+            }
+        }
+        let (result, target) = (CompareResult::Less, CompareTarget::Value(b"v"));
+        let compare = vec![Compare { key: b"\0", range_end: b"\0", result, target }];
+        let txn = Command::Txn(TxnRequest { compare, ..TxnRequest::default() });
+        assert_eq!(store.cost(&txn).ordered, 12);
     }
 
     /// A purge waits for the end of all holds but the newest.

@@ -36,7 +36,8 @@ const SHOWN_KEY_BYTES: usize = 512;
 const AHEAD_BYTES: usize = 16 << 20;
 
 impl ValueError {
-    pub(super) fn new(blob: &StoredBlob, cause: &SnapshotError) -> Self {
+    /// The error of a blob that a file does not give.
+    pub fn new(blob: &StoredBlob, cause: &SnapshotError) -> Self {
         let (key, revision) = (blob.key(), blob.revision());
         let key = key[..key.len().min(SHOWN_KEY_BYTES)].escape_ascii();
         let cause = if let SnapshotError::Malformed(text) | SnapshotError::Io(text) = cause {
