@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::config::Retention;
 use crate::store::proposer::decode;
-use crate::store::quota::Quota;
+use crate::store::quota::{Limit, Quota};
 use crate::telemetry::decisions::Decisions;
 
 /// Compacts the history periodically while this member runs. Returns at once if all history is
@@ -53,17 +53,18 @@ pub(crate) async fn compact_to_fit(
     decisions: &Decisions,
 ) {
     let mut futile_at = None;
-    while let Some(quota) = limit.bytes_max() {
-        let share = |percent: u64| quota / 100 * percent;
+    while let Some(before) = limit.nearest() {
         // A store that is far from its quota lets an idle member sleep longer.
-        sleep(if store.bytes() < share(50) { FIT_STEP * 5 } else { FIT_STEP }).await;
+        sleep(if before.used < before.max / 2 { FIT_STEP * 5 } else { FIT_STEP }).await;
+        // The size is read last, so that it is never from before a reclaim that has ended.
+        let (stats, frozen) = (store.stats(), store.clone());
+        let nearest @ Limit { used, max, is_index } = limit.nearest().unwrap_or(before);
+        let share = |percent: u64| max / 100 * percent;
         // Other members refuse writes too, and the leader does not learn of that.
-        let is_full = limit.is_full() || store.bytes() >= share(FULL_PERCENT);
-        if !is_full && store.bytes() < share(FIT_BEGIN_PERCENT) || raft.leader() != Some(raft.id())
-        {
+        let is_full = limit.is_full() || used >= share(FULL_PERCENT);
+        if !is_full && used < share(FIT_BEGIN_PERCENT) || raft.leader() != Some(raft.id()) {
             continue;
         }
-        let (stats, frozen) = (store.stats(), store.clone());
         // Without a write, or within a second, another search would find little more.
         let is_futile = |(seen, at): ((i64, bool), Instant)| {
             seen == (stats.revision, is_full) || at.elapsed() < FIT_STEP * 20
@@ -71,19 +72,16 @@ pub(crate) async fn compact_to_fit(
         if stats.reclaimable_changes > 0 || futile_at.is_some_and(is_futile) {
             continue;
         }
-        let excess = stats
-            .bytes
+        let excess = used
             .saturating_sub(share(FIT_END_PERCENT))
             .max(share(FIT_BEGIN_PERCENT - FIT_END_PERCENT));
         // Half of the history stays, because lists and watches that are under way need the newest.
         let search = move || {
-            let (_, history) = frozen.revision_that_frees(2 * excess);
-            frozen.revision_that_frees(excess.min(history / 2))
+            let (_, history) = nearest.revision_that_frees(&frozen, 2 * excess);
+            nearest.revision_that_frees(&frozen, excess.min(history / 2))
         };
         let Ok((oldest, freed)) = spawn_blocking(search).await else { return };
-        // The history of small values can fill the index, and be nothing beside the large ones.
-        let index_limit = limit.nearer_index_limit();
-        let little = index_limit.unwrap_or(quota) / 100;
+        let little = share(1);
         // If the keys themselves fill the store, watches would lose their history for little,
         // which is worth it only to take writes again.
         if freed <= if is_full { 0 } else { little } || oldest <= stats.compacted_revision {
@@ -91,10 +89,11 @@ pub(crate) async fn compact_to_fit(
         } else if compact(raft, store, oldest).await {
             // After a small gain the next search waits, or every write would cause a compaction.
             futile_at = (freed <= little).then(|| ((0, is_full), Instant::now()));
-            let why = index_limit.map_or_else(
-                || format!("the store had {} bytes of a quota of {quota}", stats.bytes),
-                |max| format!("the index was near its limit of {max} bytes"),
-            );
+            let why = if is_index {
+                format!("the index was near its limit of {max} bytes")
+            } else {
+                format!("the store had {used} bytes of a quota of {max}")
+            };
             decisions.record(format!("compacted the history before revision {oldest}: {why}"));
         }
     }

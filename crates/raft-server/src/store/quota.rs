@@ -34,6 +34,25 @@ pub struct Quota {
     metrics: Arc<Metrics>,
 }
 
+/// The quota or the limit of the index, and how much of it is used.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limit {
+    pub(crate) used: u64,
+    pub(crate) max: u64,
+    pub(crate) is_index: bool,
+}
+
+impl Limit {
+    /// The oldest revision whose compaction frees this much of the limit, and how much it frees.
+    pub(crate) fn revision_that_frees(self, store: &SharedStore, bytes: u64) -> (i64, u64) {
+        if self.is_index {
+            store.revision_that_frees_memory(bytes, BLOB_BYTES)
+        } else {
+            store.revision_that_frees(bytes)
+        }
+    }
+}
+
 /// The state of an alarm.
 #[derive(Clone, Copy, Debug, Default)]
 struct Alarm {
@@ -96,17 +115,14 @@ impl Quota {
         Self { index_bytes_max, ..self }
     }
 
-    /// The size of the store at which it reaches a limit, if its values stay as large as they are.
-    pub(crate) fn bytes_max(&self) -> Option<u64> {
-        let [bytes, index] =
-            [self.store.bytes(), self.index_bytes()].map(|it| u128::from(it.max(1)));
-        let scaled = |max| u64::try_from(u128::from(max) * bytes / index).unwrap_or(u64::MAX);
-        self.index_bytes_max.map(scaled).into_iter().chain(self.bytes_max).min()
-    }
-
-    /// The limit of the index, if the store reaches it before its quota.
-    pub(crate) fn nearer_index_limit(&self) -> Option<u64> {
-        self.index_bytes_max.filter(|_| self.bytes_max() != self.bytes_max)
+    /// The limit that the store is nearest to.
+    pub(crate) fn nearest(&self) -> Option<Limit> {
+        let quota =
+            self.bytes_max.map(|max| Limit { used: self.store.bytes(), max, is_index: false });
+        let index =
+            self.index_bytes_max.map(|max| Limit { used: self.index_bytes(), max, is_index: true });
+        let share = |it: &Limit| (u128::from(it.used) << 32) / u128::from(it.max.max(1));
+        index.into_iter().chain(quota).max_by_key(share)
     }
 
     /// The memory of all but the large values.
