@@ -48,7 +48,10 @@ pub(super) fn make_room(store: &SharedStore, waits: bool) -> Result<(), Snapshot
         match store.values().map_or(Ok(()), |values| values.make_room()) {
             Err(error) if waits => {
                 if !std::mem::replace(&mut has_warned, true) {
-                    tracing::error!(%error, "the member waits to write values; free space");
+                    tracing::error!(
+                        %error,
+                        "the member waits to write values; free space, or check the disk"
+                    );
                 }
                 std::thread::sleep(CHECK_INTERVAL);
             }

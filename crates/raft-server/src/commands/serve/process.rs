@@ -13,6 +13,8 @@ use crate::telemetry::logging;
 /// thread would return all that a large compaction frees at once, and stall its requests.
 const PURGE_DELAY_MS: std::ffi::c_long = 25;
 
+const BLOCKED_THREADS_TIME: Duration = Duration::from_secs(5);
+
 /// Runs a member until a signal stops it, and returns the exit status.
 pub fn run(config: Config) -> ExitCode {
     logging::start(config.log_level, config.log_format);
@@ -25,7 +27,7 @@ pub fn run(config: Config) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error, 1),
     };
-    runtime.block_on(async {
+    let status = runtime.block_on(async {
         let mut shutdown = match Shutdown::listen() {
             Ok(shutdown) => shutdown,
             Err(error) => return failed(&error, 1),
@@ -36,7 +38,10 @@ pub fn run(config: Config) -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&error, error.exit_status()),
         }
-    })
+    });
+    // A read that hangs in a sick disk must not keep the process of a member that has stopped.
+    runtime.shutdown_timeout(BLOCKED_THREADS_TIME);
+    status
 }
 
 async fn return_freed_memory() {
