@@ -21,12 +21,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use raft_runtime::{
-    Disk as _, EntryId, FileStorage, GroupId, NodeId, Protection, RealDisk, SnapshotError,
-    StartError, Storage as _, StorageError, Tls,
+    Disk as _, FileStorage, GroupId, NodeId, Protection, RealDisk, SnapshotError, StartError,
+    Storage as _, StorageError, Tls,
 };
 
 use self::compare::{Comparison, Evidence, compare};
 use self::probes::{addresses, probe_all};
+use self::replay::Losses;
 use self::survey::Report;
 use self::write::{Fence, Plan, Recovered, act, check_free, fence_of, with_suffix};
 use crate::clock;
@@ -182,6 +183,9 @@ impl RecoverOptions {
                 Protection::Plaintext
             }
         };
+        if parsed.is_on("accept-data-loss") && !parsed.is_on("accept-damaged-values") {
+            problems.push("--accept-data-loss needs --accept-damaged-values".to_owned());
+        }
         parsed.problems.extend(problems);
         if !parsed.problems.is_empty() {
             return Err(ConfigError { violations: parsed.problems });
@@ -237,8 +241,8 @@ pub enum RecoverError {
     },
     /// The end of the log needs a damaged value.
     #[error(
-        "{0}: recover from another member or copy its snapshots/*.blobs, restore a backup, or drop \
-         these writes with --accept-data-loss"
+        "{0}: recover from another member, without the report of this one; or copy \
+         snapshots/*.blobs from one; or drop these writes with --accept-data-loss"
     )]
     Inapplicable(String),
     /// It was recovered before.
@@ -449,7 +453,8 @@ fn compare_and_act(
     let surveyed = brought.iter().map(|(_, report)| report.node()).chain([report.node()]);
     let stopped = surveyed.chain(lost.iter().copied()).collect();
     let answers = probe_all(&addresses(&log, &brought), &stopped, protection)?;
-    let cut = if *accepts_damage { cut_of(options, &mut source)? } else { None };
+    let losses = accepts_damage.then(|| losses_of(options, &mut source)).transpose()?;
+    let cut = losses.as_ref().and_then(|losses| Some(losses.cut.as_ref()?.0));
     let evidence =
         Evidence { own: &report, log: &log, brought: &brought, answers: &answers, lost, cut };
     let found = compare(&evidence);
@@ -463,12 +468,10 @@ fn compare_and_act(
              without the report of this one\n",
         );
     }
-    if *accepts_damage {
+    if let Some(losses) = &losses {
         document["acceptsDamagedValues"] = true.into();
-        text.push_str(
-            "warning    values that cannot be read are left out: start the member with \
-             --incremental-snapshots, and replace the keys that its log names before others join\n",
-        );
+        document["damagedValues"] = losses.values.into();
+        text.push_str(&losses.describe());
     }
     let may_act = found.refusals.is_empty();
     let done = if *is_act && may_act {
@@ -495,18 +498,15 @@ fn compare_and_act(
     Ok(CommandOutput { out, status: if may_act { 0 } else { 2 } })
 }
 
-/// The entry after which the log of a member with damaged values has to be cut, if any.
-fn cut_of(
-    options: &RecoverOptions,
-    source: &mut FileStorage,
-) -> Result<Option<EntryId>, RecoverError> {
-    let found = replay::last_applicable(source).map_err(|error| RecoverError::Io {
+/// Finds out what a member with damaged values loses.
+fn losses_of(options: &RecoverOptions, source: &mut FileStorage) -> Result<Losses, RecoverError> {
+    let losses = replay::losses(source).map_err(|error| RecoverError::Io {
         path: options.data_dir.clone(),
         error: io::Error::other(format!("cannot replay the log: {}", chain(&*error))),
     })?;
-    match found {
+    match losses.cut {
         Some((_, why)) if !options.accepts_loss => Err(RecoverError::Inapplicable(why)),
-        found => Ok(found.map(|(last, _)| last)),
+        Some(_) | None => Ok(losses),
     }
 }
 
@@ -536,7 +536,8 @@ fn open(directory: &Path, accepts_damage: bool) -> Result<FileStorage, RecoverEr
             Ok::<_, SnapshotError>(())
         };
         read(!accepts_damage).map_err(|error| {
-            let remedy = "; --accept-damaged-values leaves out the values that cannot be read";
+            let remedy = "; copy snapshots/*.blobs from another survivor, or leave out the values \
+                          that cannot be read with --accept-damaged-values";
             let damage = chain(&error) + if read(false).is_ok() { remedy } else { "" };
             RecoverError::Damaged { directory: directory.into(), damage }
         })?;

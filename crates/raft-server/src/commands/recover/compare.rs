@@ -136,6 +136,7 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
         .collect();
     let mut refusals = reports_refused(evidence);
     refusals.extend(log_refused(evidence, best, &logs));
+    refusals.extend(cut_refused(evidence, &logs));
     // A start is no remedy for the only voter if it stops at an entry.
     let is_stuck = cut.is_some() && membership.has_quorum(|node| node == own.node());
     if log.last != EntryId::ZERO && !is_stuck {
@@ -325,7 +326,8 @@ fn log_refused(
             "not-the-best",
             format!(
                 "the log of member {} is more up to date: it ends with entry {}, this one with {} \
-                 (by term, then index): recover from its directory {} instead ({file})",
+                 (by term, then index): recover from its directory {} instead ({file}); if that \
+                 one is damaged, leave out its report",
                 label(&most.membership, best.node()),
                 most.last,
                 log.last,
@@ -364,6 +366,23 @@ fn log_refused(
         refusals.push(refusal("unknown", sentence));
     }
     refusals
+}
+
+/// A survivor that may keep more than this log does once it is cut.
+fn cut_refused(evidence: &Evidence<'_>, logs: &[(NodeId, &Report, &LogFacts)]) -> Option<Refusal> {
+    let cut = evidence.cut?;
+    let others =
+        logs.iter().filter(|(node, _, log)| *node != evidence.own.node() && log.last > cut);
+    let (node, report, log) = others.max_by_key(|(.., log)| log.last)?;
+    let sentence = format!(
+        "this log can be applied only up to entry {cut}, and that of member {} ends with {}: \
+         recover from its directory {}, without the report of this member; only if that one is \
+         damaged too, leave out its report",
+        label(&log.membership, *node),
+        log.last,
+        report.directory
+    );
+    Some(refusal("keeps-less", sentence))
 }
 
 /// Survivors that can still elect a leader, alone or with the members that answer.

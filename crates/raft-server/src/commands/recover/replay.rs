@@ -1,4 +1,4 @@
-//! Finds out how much of its log a member can apply without its damaged values.
+//! Finds out which values of a member are damaged, and how much of its log it can apply.
 //!
 //! A transaction that orders a lost value has no known outcome, and every later entry depends on
 //! that. So the log is replayed here, with temporary files, before anything is written or fenced.
@@ -8,6 +8,7 @@ use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use raft_kv::ValueError;
 use raft_runtime::{EntryId, FileStorage, GroupId, Storage as _};
 use raft_storage::Applier;
 
@@ -16,12 +17,34 @@ use crate::member::state_machine::Machine;
 
 const READ_BYTES: u64 = 1 << 20;
 
-/// Returns the last entry that can be applied, and a text on the rest; `None` if all can be.
-pub(super) fn last_applicable(
-    source: &mut FileStorage,
-) -> Result<Option<(EntryId, String)>, Box<dyn Error>> {
+/// A plan names this many damaged values.
+const NAMED_MAX: usize = 10;
+
+/// What a member does not have after the replay.
+#[derive(Debug, Default)]
+pub(super) struct Losses {
+    /// The last entry that can be applied and a text on the rest, unless all can be.
+    pub(super) cut: Option<(EntryId, String)>,
+    /// The number of damaged values, and the first of them.
+    pub(super) values: usize,
+    named: Vec<String>,
+}
+
+impl Losses {
+    /// The lines for the plan.
+    pub(super) fn describe(&self) -> String {
+        let head = format!(
+            "warning    values that cannot be read and are left out: {}; start the member with \
+             --incremental-snapshots, and replace the keys that its log names before others join\n",
+            self.values
+        );
+        self.named.iter().fold(head, |text, line| text + "           " + line + "\n")
+    }
+}
+
+pub(super) fn losses(source: &mut FileStorage) -> Result<Losses, Box<dyn Error>> {
     let (log, manager) = (source.restore(GroupId::ZERO)?, Arc::new(source.snapshots()?));
-    let Some(snapshot) = &log.snapshot else { return Ok(None) };
+    let Some(snapshot) = &log.snapshot else { return Ok(Losses::default()) };
     let files = Files::temporary_if(|_| true).ok_or("set TMPDIR to a writable directory")?;
     let (old, is_lost) = (manager.blob_store(GroupId::ZERO, 0), Arc::new(AtomicBool::new(false)));
     let notice = Arc::clone(&is_lost);
@@ -34,7 +57,8 @@ pub(super) fn last_applicable(
     let (store, mut last) = (machine.store.clone(), snapshot.last_included);
     let mut data = manager.open_without_blobs(GroupId::ZERO, snapshot)?;
     let mut applier = Applier::recovered(machine, Some((snapshot, &mut *data)))?;
-    while last.index < log.last.index {
+    let mut losses = Losses::default();
+    while last.index < log.last.index && losses.cut.is_none() {
         let rest = last.index.next()..log.last.index.next();
         let entries = source.entries(GroupId::ZERO, rest, READ_BYTES)?;
         entries.first().ok_or_else(|| format!("the log lacks the entry after {last}"))?;
@@ -49,12 +73,23 @@ pub(super) fn last_applicable(
                          {revision}",
                         log.last.index.get() - id.index.get()
                     );
-                    return Ok(Some((last, why)));
+                    losses.cut = Some((last, why));
+                    break;
                 }
                 Err(error) => return Err(error.into()),
             }
         }
         files.sweep_if_due(&store);
     }
-    Ok(None)
+    store.reclaim(usize::MAX);
+    let old = manager.blob_store(GroupId::ZERO, 0);
+    // The temporary files lack all that the snapshot names and the log does not have.
+    for blob in store.review_values() {
+        let Err(error) = old.read(blob.id()) else { continue };
+        losses.values += 1;
+        if losses.named.len() < NAMED_MAX {
+            losses.named.push(ValueError::new(&blob, &error).to_string());
+        }
+    }
+    Ok(losses)
 }

@@ -91,6 +91,18 @@ fn compared(own: &LogFacts, others: &[Report], answers: &[Answer], lost: &[u64])
     found
 }
 
+#[test]
+fn a_log_is_not_cut_while_another_survivor_reaches_further() {
+    let (own, lost) = (log(&[(1, 1)], 54, 50, FIVE), BTreeSet::new());
+    for (last, expected) in [(53, &["keeps-less"][..]), (22, &[])] {
+        let brought = [("2.report".to_owned(), report(2, Ok(log(&[(1, 1)], last, 20, FIVE))))];
+        let (report, cut) = (report(1, Ok(own.clone())), Some(entry(1, 22)));
+        let evidence =
+            Evidence { own: &report, log: &own, brought: &brought, answers: &[], lost: &lost, cut };
+        assert_eq!(codes(&compare(&evidence)), expected);
+    }
+}
+
 fn codes(found: &Comparison) -> Vec<&'static str> {
     found.refusals.iter().map(|refusal| refusal.code).collect()
 }
