@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::Api;
 use super::call::{Origin, Report};
 use super::encoding::framing::PREFIX_BYTES;
-use super::encoding::message::KvMessage;
+use super::encoding::message::{Effect, KvMessage};
 use super::encoding::range_stream::{self, RangeParts};
 use crate::auth::{Caller, Opener, known};
 use crate::member::Member;
@@ -97,10 +97,10 @@ impl Api {
         &self,
         origin: Origin,
         message: KvMessage,
-        is_read: bool,
     ) -> Result<T, Status> {
-        let pieces = origin.read_all(Arc::clone(&self.0), message.map(Ok)).try_collect::<Vec<_>>();
-        let whole = pieces.await.map_err(|end| if is_read { end } else { applied_but(&end) })?;
+        let effect = message.effect;
+        let pieces = origin.read_all(Arc::clone(&self.0), message).try_collect::<Vec<_>>();
+        let whole = pieces.await.map_err(|end| effect.error(end))?;
         T::decode(&whole.concat()[PREFIX_BYTES..]).map_err(|it| Status::internal(it.to_string()))
     }
 
@@ -190,7 +190,10 @@ impl Api {
             let write = Write { caller, command: &command, cost, connection: origin.turns() };
             let (answer, unread) = member.propose(write, request).await?;
             let answer = response_op(answer)?;
-            let Some(mut unread) = unread else { return message(member, answer.into(), &NEVER) };
+            let effect = Effect::of(&answer);
+            let Some(mut unread) = unread else {
+                return Ok((message(member, answer.into(), &NEVER), effect));
+            };
             let request = request.clone();
             let read =
                 origin.read_long(member, Self::work(cost, cost.read), move |member, _, stop| {
@@ -201,9 +204,13 @@ impl Api {
                 origin.reserve(answer.list_bytes().saturating_sub(listed * LISTED_KEY_BYTES))?;
                 Ok(answer)
             });
-            answer.map_err(|status| applied_but(&status))
+            Ok((answer, effect))
         };
-        let answer = answering.await;
+        let answer = answering.await.and_then(|(answer, effect)| {
+            let mut answer = answer.map_err(|status| effect.error(status))?;
+            answer.effect = effect;
+            Ok(answer)
+        });
         if let Ok(answer) = &answer {
             report.response_bytes = answer.len();
             // The buffer of an applied write cannot be refused.
@@ -228,7 +235,7 @@ impl Kv for Api {
     ) -> Result<Response<pb::RangeResponse>, Status> {
         let (origin, request) = Origin::take(request);
         let message = self.run_range(&origin, &request).await?;
-        self.decode(origin, message, true).await.map(Response::new)
+        self.decode(origin, message).await.map(Response::new)
     }
 
     async fn range_stream(
@@ -273,7 +280,7 @@ impl Kv for Api {
     ) -> Result<Response<pb::PutResponse>, Status> {
         let (origin, request) = Origin::take(request);
         let message = self.run_put(&origin, &request).await?;
-        self.decode(origin, message, false).await.map(Response::new)
+        self.decode(origin, message).await.map(Response::new)
     }
 
     async fn delete_range(
@@ -282,7 +289,7 @@ impl Kv for Api {
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         let (origin, request) = Origin::take(request);
         let message = self.run_delete(&origin, &request).await?;
-        self.decode(origin, message, false).await.map(Response::new)
+        self.decode(origin, message).await.map(Response::new)
     }
 
     async fn txn(
@@ -291,7 +298,7 @@ impl Kv for Api {
     ) -> Result<Response<pb::TxnResponse>, Status> {
         let (origin, request) = Origin::take(request);
         let message = self.run_txn(&origin, &request).await?;
-        self.decode(origin, message, is_read_only(&request)).await.map(Response::new)
+        self.decode(origin, message).await.map(Response::new)
     }
 
     async fn compact(
@@ -380,7 +387,7 @@ fn response_op(answer: Answer) -> Result<ResponseOp, Status> {
 }
 
 /// Whether both branches of a transaction have only ranges.
-pub(crate) fn is_read_only(request: &pb::TxnRequest) -> bool {
+fn is_read_only(request: &pb::TxnRequest) -> bool {
     let mut ops = request.success.iter().chain(&request.failure);
     ops.all(|op| matches!(op.request, Some(Op::RequestRange(_))))
 }
@@ -399,14 +406,6 @@ fn is_serializable(request: &pb::TxnRequest) -> bool {
 /// The error for a response of the store that does not match the request, which is a bug.
 fn mismatched() -> Status {
     Status::internal("etcdserver: the store's answer does not belong to the request")
-}
-
-/// The error for a write whose answer cannot be sent. Clients do not repeat a call after its code.
-pub(crate) fn applied_but(status: &Status) -> Status {
-    Status::unknown(format!(
-        "etcdserver: the write was applied, but has no response: {}",
-        status.message()
-    ))
 }
 
 /// The flag to stop a read that is too short to be stopped.

@@ -307,8 +307,7 @@ impl Api {
         let reservation = origin.reservation.as_ref().map(|reservation| reservation.another());
         let origin = Origin { reservation, ..origin.clone() };
         let message = Box::pin(self.run_txn(&origin, &txn)).await?;
-        let answer: pb::TxnResponse =
-            self.decode(origin, message, super::kv::is_read_only(&txn)).await?;
+        let answer: pb::TxnResponse = self.decode(origin, message).await?;
         let revision = answer.header.unwrap_or_default().revision;
         let ranges = answer.responses.into_iter().filter_map(|op| match op.response? {
             Answer::ResponseRange(range) => Some(range.kvs),

@@ -62,11 +62,17 @@ impl<I: Send + 'static> UntilOvertaken<I> {
     }
 }
 
+impl<I> UntilOvertaken<I> {
+    pub(crate) fn with<T>(&self, work: impl FnOnce(&mut I) -> T) -> Result<T, Status> {
+        self.items.lock().as_mut().map(work).ok_or_else(too_slow)
+    }
+}
+
 impl<I: Iterator> Iterator for UntilOvertaken<I> {
     type Item = Result<I::Item, Status>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.items.lock().as_mut().map(Iterator::next).ok_or_else(too_slow).transpose()
+        self.with(Iterator::next).transpose()
     }
 }
 

@@ -252,6 +252,21 @@ async fn a_value_without_a_good_copy_is_an_error_that_names_it_until_it_is_repla
     assert!(error.code() == Code::Unavailable && error.message().contains(&place), "{error}");
     until(&cluster, BUILT, |now| now > built).await;
 
+    let mut stale = guarded(7, CompareResult::Equal, value(8));
+    let get = request_op::Request::RequestRange(pb::RangeRequest {
+        key: "k07".into(),
+        ..Default::default()
+    });
+    stale.failure = vec![pb::RequestOp { request: Some(get) }];
+    let error = client.txn(stale.clone()).await.unwrap_err();
+    assert!(error.code() == Code::Unavailable && !error.message().contains("applied"), "{error}");
+    stale.failure.extend(stale.success.clone());
+    let error = client.txn(stale).await.unwrap_err();
+    assert!(
+        error.code() == Code::Unknown && error.message().contains("compares failed"),
+        "{error}"
+    );
+
     let put = pb::PutRequest { key: "k07".into(), prev_kv: true, ..Default::default() };
     let error = client.put(put).await.unwrap_err();
     assert!(error.code() == Code::Unknown && error.message().contains("was applied"), "{error}");
@@ -426,7 +441,8 @@ async fn a_survivor_with_damaged_and_lost_files_is_recovered_only_on_request() {
         is_lost.then(|| fs::remove_file(place_of(&cluster, 7).0).unwrap());
         let refused = recover(&cluster, &[]).await.unwrap_err();
         assert!(refused.contains("--accept-damaged-values"), "{refused}");
-        recover(&cluster, &["--accept-damaged-values"]).await.unwrap();
+        let said = recover(&cluster, &["--accept-damaged-values"]).await.unwrap();
+        assert!(is_lost || said.contains("left out: 1;") && said.contains("k07"), "{said}");
         start_recovered(&mut cluster).await;
         until(&cluster, "raftd_value_damaged ", |count| count == 1 || is_lost && count > 0).await;
         let client = cluster.client(0);

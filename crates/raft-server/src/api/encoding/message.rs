@@ -9,7 +9,7 @@ use std::vec;
 use raft_api::etcdserverpb as pb;
 use raft_api::prost::Message;
 use raft_api::tonic::Status;
-use raft_kv::{AnswerReader, KeyValue, PutResponse, RangeReader};
+use raft_kv::{AnswerReader, KeyValue, PutResponse, RangeReader, ResponseOp};
 
 use super::fields::{Output, PIECE_BYTES, field_len, key_value_len};
 use super::framing::PREFIX_BYTES;
@@ -22,6 +22,41 @@ pub(crate) struct KvMessage {
     parts: vec::IntoIter<Part>,
     output: Output,
     len: usize,
+    pub(crate) effect: Effect,
+}
+
+/// What a request has done to the store, which its client has to learn even without a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    None,
+    Written,
+    /// The compares of a transaction have failed, and its other branch has written.
+    WrittenOnFailure,
+}
+
+impl Effect {
+    pub(crate) fn of(answer: &ResponseOp) -> Self {
+        match answer {
+            ResponseOp::Range(_) => Self::None,
+            ResponseOp::DeleteRange(done) if done.deleted == 0 => Self::None,
+            ResponseOp::Txn(done) if done.responses.iter().all(|it| Self::of(it) == Self::None) => {
+                Self::None
+            }
+            ResponseOp::Txn(done) if !done.succeeded => Self::WrittenOnFailure,
+            ResponseOp::Put(_) | ResponseOp::DeleteRange(_) | ResponseOp::Txn(_) => Self::Written,
+        }
+    }
+
+    /// The error for a response that cannot be sent. Clients do not repeat a call after `Unknown`.
+    pub(crate) fn error(self, cause: Status) -> Status {
+        let what = match self {
+            Self::None => return cause,
+            Self::Written => "the write",
+            Self::WrittenOnFailure => "the compares failed, and the write for that case",
+        };
+        let cause = cause.message();
+        Status::unknown(format!("etcdserver: {what} was applied, but has no response: {cause}"))
+    }
 }
 
 /// Some fields of a message.
@@ -68,7 +103,12 @@ impl KvMessage {
             output.reserve(PREFIX_BYTES + len);
             output.prefix(len)?;
             output.fields(&head);
-            return Ok(Self { parts: parts.into_iter(), output, len: PREFIX_BYTES + len });
+            return Ok(Self {
+                parts: parts.into_iter(),
+                output,
+                len: PREFIX_BYTES + len,
+                effect: Effect::None,
+            });
         }
         let mut pairs = 0;
         let len = add(header, answer, (&mut parts, &mut pairs), stop)
@@ -76,7 +116,7 @@ impl KvMessage {
         output.is_list = pairs > GET_PAIRS_MAX;
         output.reserve(PREFIX_BYTES + len.min(PIECE_BYTES));
         output.prefix(len)?;
-        Ok(Self { parts: parts.into_iter(), output, len: PREFIX_BYTES + len })
+        Ok(Self { parts: parts.into_iter(), output, len: PREFIX_BYTES + len, effect: Effect::None })
     }
 
     /// The length with the prefix.

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use super::fields::{Output, PIECE_BYTES};
 use crate::api::call::Origin;
 use crate::member::Member;
+use crate::store::overtaken::UntilOvertaken;
 use crate::store::protobuf::{self, unreadable};
 use crate::store::turns::Work;
 
@@ -32,6 +33,16 @@ impl Piece {
     pub(crate) fn ready(self) -> Option<Bytes> {
         if let Self::Ready(bytes) = self { Some(bytes) } else { None }
     }
+}
+
+/// The next bytes of `output`, or else of the pieces after it.
+fn next_piece(output: &mut Output, pieces: &mut impl Iterator<Item = Piece>) -> Option<Piece> {
+    if output.len() == 0 {
+        return pieces.next();
+    }
+    Some(
+        output.take().map_or_else(|| Piece::Unread(Box::new(std::mem::take(output))), Piece::Ready),
+    )
 }
 
 /// What a client has not taken by then is dropped, and read again when it asks for more.
@@ -60,27 +71,25 @@ impl Origin {
         Ok(output)
     }
 
-    /// The bytes of a response.
+    /// The bytes of a response, until it is overtaken.
     pub(crate) fn read_all(
         self,
         member: Arc<Member>,
-        pieces: impl Iterator<Item = Result<Piece, Status>> + Send + 'static,
+        pieces: impl Iterator<Item = Piece> + Send + 'static,
     ) -> BoxStream<Bytes> {
-        let state = Box::new((self, member, pieces, Output::default()));
-        Box::pin(try_unfold(state, async |mut state| {
-            let (origin, member, pieces, output) = &mut *state;
+        // The output that is being sent is guarded too, because it keeps files from being swept.
+        let rest = UntilOvertaken::new((Output::default(), pieces), &member.store);
+        Box::pin(try_unfold(Box::new((self, member, rest)), async |mut state| {
+            let (origin, member, rest) = &mut *state;
             loop {
-                if output.len() == 0 {
-                    match pieces.next().transpose()? {
-                        None => return Ok(None),
-                        Some(Piece::Ready(bytes)) => return Ok(Some((bytes, state))),
-                        Some(Piece::Unread(unread)) => *output = *unread,
+                match rest.with(|(output, pieces)| next_piece(output, pieces))? {
+                    None => return Ok(None),
+                    Some(Piece::Ready(bytes)) => return Ok(Some((bytes, state))),
+                    Some(Piece::Unread(unread)) => {
+                        let read = Box::pin(origin.read(member, *unread)).await?;
+                        rest.with(|(output, _)| *output = read)?;
                     }
                 }
-                if let Some(bytes) = output.take() {
-                    return Ok(Some((bytes, state)));
-                }
-                *output = Box::pin(origin.read(member, std::mem::take(output))).await?;
             }
         }))
     }

@@ -21,9 +21,7 @@ use crate::api::encoding::framing::{PREFIX_BYTES, message_len, only_message};
 use crate::api::encoding::message::KvMessage;
 use crate::api::encoding::reading::Piece;
 use crate::api::encoding::response::of_pieces;
-use crate::api::kv::{applied_but, is_read_only};
 use crate::api::memory_budget::Reservation;
-use crate::store::overtaken::UntilOvertaken;
 use crate::telemetry::metrics::MethodMetrics;
 
 /// A decoded call.
@@ -69,7 +67,7 @@ impl StoreCall {
     /// Executes the call. Each kind has a future of its own size, because a future is copied.
     pub(super) fn answer(self, call: Call) -> PendingReply {
         macro_rules! run {
-            ($run:ident, $request:ident, $is_read:expr) => {
+            ($run:ident, $request:ident) => {
                 Box::pin(async move {
                     let (first, rest) = match call.api.$run(&call.origin, &$request).await {
                         Ok(mut message) if message.is_short() && !call.is_gzip => match message
@@ -83,15 +81,15 @@ impl StoreCall {
                         Ok(message) => (None, Box::new(message)),
                         Err(status) => return reply(Err(status), &call.method),
                     };
-                    Box::pin(call.send(first, rest, $is_read)).await
+                    Box::pin(call.send(first, rest)).await
                 })
             };
         }
         match self {
-            Self::Range(request) => run!(run_range, request, true),
-            Self::Put(request) => run!(run_put, request, false),
-            Self::DeleteRange(request) => run!(run_delete, request, false),
-            Self::Txn(request) => run!(run_txn, request, is_read_only(&request)),
+            Self::Range(request) => run!(run_range, request),
+            Self::Put(request) => run!(run_put, request),
+            Self::DeleteRange(request) => run!(run_delete, request),
+            Self::Txn(request) => run!(run_txn, request),
         }
     }
 }
@@ -107,22 +105,16 @@ pub(super) struct Call {
 
 impl Call {
     /// Sends a response that is compressed, long, or in files. It may have given its first piece.
-    async fn send(&self, first: Option<Piece>, rest: Box<KvMessage>, is_read: bool) -> Reply {
+    async fn send(&self, first: Option<Piece>, rest: Box<KvMessage>) -> Reply {
         let member = Arc::clone(&self.api.0);
         if let Some(reservation) = self.origin.reservation.clone().filter(|_| self.is_gzip)
             && let Some(answer) = compress(&member, &rest, reservation).await
         {
             return reply(Ok(Reply::Http(answer)), &self.method);
         }
-        let (is_short, origin) = (rest.is_short(), self.origin.clone());
-        let pieces = first.into_iter().chain(*rest);
-        let pieces = if is_short {
-            origin.read_all(member, pieces.map(Ok))
-        } else {
-            let pieces = UntilOvertaken::new(pieces, &member.store);
-            origin.read_all(member, pieces)
-        };
-        let mut pieces = pieces.map_err(move |end| if is_read { end } else { applied_but(&end) });
+        let (is_short, effect) = (rest.is_short(), rest.effect);
+        let pieces = self.origin.clone().read_all(member, first.into_iter().chain(*rest));
+        let mut pieces = pieces.map_err(move |end| effect.error(end));
         let answer = if is_short {
             pieces.try_collect::<Vec<_>>().await.map(|all| Reply::Message(all.concat().into()))
         } else {
