@@ -226,3 +226,24 @@ async fn the_next_segment_is_not_filled_ahead_out_of_the_reserve() {
         assert_eq!(files.filter(is_ahead).count() > 0, is_filled);
     }
 }
+
+/// Snapshots and files of values cannot use the blocks that wait to become segments.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_nearly_full_disk_gets_back_the_files_that_were_filled_ahead() {
+    let (directory, free) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(TOTAL)));
+    let node = node(1, Vec::new(), directory.path(), &free, &Loopback::network());
+    let ahead = directory.path().join("wal/free-0000.wal");
+    while !ahead.exists() {
+        node.propose(format!("key\0{}", "x".repeat(50_000))).await.unwrap();
+    }
+    free.store(1 << 20, Ordering::Relaxed);
+    while node.propose("key\0meanwhile").await.is_ok() {}
+    let released = async {
+        while ahead.exists() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(30), released).await.unwrap();
+    node.propose("urgent\0after").await.unwrap();
+    node.shutdown().await;
+}

@@ -310,15 +310,17 @@ impl FileStorage {
         self.own(wal, Scrub::new(Vec::new()), identity, process)
     }
 
-    /// Whether the free space is at least the reserve divided by `divisor`.
-    fn has_part_of_reserve(&self, divisor: u64) -> bool {
+    /// Whether the free space is at least the reserve divided by `divisor`. The blocks that the log
+    /// has filled ahead may count as free.
+    fn has_part_of_reserve(&self, divisor: u64, counts_filled: bool) -> bool {
         let State::Owned { wal, .. } = &self.state else { return true };
         // On a file system that does not report free space, only a failed write shows that it is
         // full.
         // The log may be on a file system of its own.
         [&self.root, &self.root.join("wal")].into_iter().all(|directory| {
             let free = self.disk.free_bytes(directory).unwrap_or(u64::MAX);
-            wal.covers_reserve(directory, free.saturating_add(wal.filled_bytes()), divisor)
+            let filled = if counts_filled { wal.filled_bytes() } else { 0 };
+            wal.covers_reserve(directory, free.saturating_add(filled), divisor)
         })
     }
 }
@@ -458,7 +460,8 @@ impl Storage for FileStorage {
     }
 
     fn has_room(&self) -> bool {
-        self.has_part_of_reserve(1)
+        // Snapshots and files of values cannot use the blocks of the log.
+        self.has_part_of_reserve(1, true) && self.has_part_of_reserve(2, false)
     }
 
     fn free_bytes(&self) -> Option<u64> {
@@ -466,7 +469,7 @@ impl Storage for FileStorage {
     }
 
     fn has_reserve(&self) -> bool {
-        self.has_part_of_reserve(RESERVE_KEPT_SHARE)
+        self.has_part_of_reserve(RESERVE_KEPT_SHARE, true)
     }
 
     fn stats(&self) -> StorageStats {

@@ -89,6 +89,17 @@ impl FreeList {
         Ok(grown)
     }
 
+    /// Removes the shortest file that has blocks, and returns whether there was one.
+    pub(super) fn release(&mut self) -> Result<bool, StorageError> {
+        let Some(at) = self.listed()?.iter().position(|free| free.filled > 0) else {
+            return Ok(false);
+        };
+        let Free { path, file, .. } = self.files.as_mut().expect("listed above").remove(at);
+        drop(file);
+        self.disk.remove(&path).map_err(|error| StorageError::io("remove", &path, error))?;
+        Ok(true)
+    }
+
     /// Takes the file to be used next.
     pub(super) fn take(&mut self) -> Result<Free, StorageError> {
         self.next()?;

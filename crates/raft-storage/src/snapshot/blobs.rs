@@ -229,7 +229,7 @@ impl Blobs {
         let files = self.directory.join(format!("{group}.*.blobs"));
         let unloaded = self.with(group, |stock| stock.unloaded.first().copied()).map(|file| {
             format!(
-                ", and {} has no readable table; check its owner",
+                ", and {} has no readable table; check it and its owner",
                 self.path(group, file).display()
             )
         });

@@ -204,7 +204,7 @@ impl Blobs {
         if ends_purge && !has_more {
             if has_suspects {
                 let text = "a file with a damaged blob cannot be copied; write an entry, so that \
-                            the next snapshot replaces the blob";
+                            the next snapshot replaces the blob, or delete it if it has no copy";
                 return Err(SnapshotError::io(text));
             }
             let synced = self.disk.sync_directory(&self.directory);
