@@ -54,9 +54,13 @@ impl EtcdError {
     /// Finds the error that a status carries.
     ///
     /// The text alone decides: it is unique, and servers do not agree on every code (etcd itself
-    /// sends two of these errors as `Unknown`).
+    /// sends two of these errors as `Unknown`). `raftd` may add a cause to `NoSpace`.
     pub fn from_status(status: &Status) -> Option<Self> {
-        Self::ALL.iter().copied().find(|error| error.text() == status.message())
+        let text = status.message();
+        let exact = Self::ALL.iter().copied().find(|error| error.text() == text);
+        exact.or_else(|| {
+            text.strip_prefix(Self::NoSpace.text())?.starts_with(": ").then_some(Self::NoSpace)
+        })
     }
 
     /// Whether a write that failed with this error may have been applied, or may still be.

@@ -221,6 +221,9 @@ impl CallError {
     /// The end of the message, which says whether a write was applied. Only the last attempt
     /// matters, because nothing was sent to the endpoints before it.
     fn outcome_hint(&self) -> &'static str {
+        if self.status().is_some_and(|status| status.message().contains(APPLIED)) {
+            return "";
+        }
         match (self.effect, self.last().1.outcome()) {
             (Effect::Read, _) => "",
             (Effect::Write, Outcome::NotApplied) => "; the write was not applied",
@@ -312,6 +315,9 @@ impl Failure {
         }
     }
 }
+
+/// With these words, `raftd` says itself what became of a write.
+const APPLIED: &str = "was applied, but has no response";
 
 /// The prefixes with which a server, and gRPC in this program, report that the request itself is
 /// too large.
@@ -429,12 +435,15 @@ mod tests {
         let unsure = "; it is unknown whether the write was applied: read before repeating it";
         let long_request = "grpc: received message larger than max (9 vs. 8)";
         let long_answer = "Error, decoded message length too large: found 9 bytes";
+        let full_index = format!("{}: the index is full", EtcdError::NoSpace.text());
         let unsent_answer = "trying to send message larger than max (9 vs. 8)";
         for (failure, outcome_hint) in [
             (Failure::Dial("refused".to_owned()), sure),
             (Failure::DialTimeout(Duration::from_secs(2)), sure),
             (refused(EtcdError::NoSpace), sure),
             (refused(EtcdError::NoLeader), sure),
+            (Failure::Status(Box::new(Status::resource_exhausted(full_index))), sure),
+            (Failure::Status(Box::new(Status::unknown(APPLIED))), ""),
             (Failure::Status(Box::new(Status::permission_denied("no"))), sure),
             (Failure::Status(Box::new(Status::resource_exhausted(long_request))), sure),
             (Failure::Status(Box::new(Status::out_of_range(long_answer))), unsure),

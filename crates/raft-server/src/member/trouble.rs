@@ -21,7 +21,8 @@ impl Member {
     /// The messages of all troubles that this member knows of.
     pub(crate) fn trouble_messages(&self) -> Vec<String> {
         let of_node = self.raft.troubles().into_iter().map(|it| self.message(&it));
-        of_node.chain(self.stall()).chain(self.value_files.troubles()).collect()
+        let of_values = self.value_files.troubles().chain(self.quota.index_trouble());
+        of_node.chain(self.stall()).chain(of_values).collect()
     }
 
     /// Why no write commits although there is a leader, if that is so. Reads do not show it,

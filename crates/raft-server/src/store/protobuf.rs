@@ -284,8 +284,11 @@ pub(crate) fn unanswered(error: Unanswered) -> Status {
 
 /// After `Unavailable`, etcd's clients try another member.
 pub(crate) fn unreadable(error: &ValueError) -> Status {
-    Status::unavailable(format!("etcdserver: {error}; use another member"))
+    Status::unavailable(format!("etcdserver: {error}{ELSEWHERE}"))
 }
+
+/// The remedy for a read, which would make the client of a write repeat that.
+pub(crate) const ELSEWHERE: &str = "; use another member";
 
 /// Converts an error about permissions, users or roles to etcd's code and text.
 fn auth_refused(error: AuthError) -> Status {

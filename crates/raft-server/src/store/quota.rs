@@ -136,6 +136,15 @@ impl Quota {
         self.index_bytes_max.filter(|max| self.index_bytes() >= *max)
     }
 
+    /// Cause and remedy, while the index is full.
+    pub(crate) fn index_trouble(&self) -> Option<String> {
+        let max = self.full_index()?;
+        Some(format!(
+            "keys, versions and small values have reached their limit of {max} bytes of memory; \
+             {INDEX_REMEDY}"
+        ))
+    }
+
     /// Whether the last refused write, or even the smallest one, would exceed the quota.
     pub(crate) fn is_full(&self) -> bool {
         self.lacks(self.alarm.lock().recent_cost().unwrap_or(PUT_OVERHEAD_BYTES))
@@ -153,20 +162,14 @@ impl Quota {
         let pending = self.pending.fetch_add(cost, Ordering::Relaxed) + cost;
         let permit = QuotaPermit { pending: &self.pending, cost };
         let fits = self.bytes_max.is_none_or(|max| self.store.bytes() + pending <= max);
-        let full_index = self.full_index();
+        let full_index = self.index_trouble();
         if cost == 0 || fits && full_index.is_none() {
             return Ok(permit);
         }
         *self.alarm.lock() = Alarm { refused: Some((Instant::now(), cost)), is_disarmed: false };
         Err(full_index.map_or_else(
             || EtcdError::NoSpace.into(),
-            |max| {
-                Status::resource_exhausted(format!(
-                    "{}: keys, versions and small values have reached their limit of {max} bytes \
-                     of memory; {INDEX_REMEDY}",
-                    EtcdError::NoSpace.text()
-                ))
-            },
+            |why| Status::resource_exhausted(format!("{}: {why}", EtcdError::NoSpace.text())),
         ))
     }
 

@@ -14,7 +14,7 @@ use raft_kv::{AnswerReader, KeyValue, PutResponse, RangeReader, ResponseOp};
 use super::fields::{Output, PIECE_BYTES, field_len, key_value_len};
 use super::framing::PREFIX_BYTES;
 use super::reading::Piece;
-use crate::store::protobuf::revision_header;
+use crate::store::protobuf::{ELSEWHERE, revision_header};
 
 /// A message with its prefix, piece by piece.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ impl Effect {
             Self::Written => "the write",
             Self::WrittenOnFailure => "the compares failed, and the write for that case",
         };
-        let cause = cause.message();
+        let cause = cause.message().trim_end_matches(ELSEWHERE);
         Status::unknown(format!("etcdserver: {what} was applied, but has no response: {cause}"))
     }
 }
