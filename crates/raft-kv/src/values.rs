@@ -19,7 +19,7 @@ mod unwritten;
 
 use core::fmt;
 use core::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 
 use bytes::Bytes;
@@ -46,6 +46,7 @@ pub struct Values {
     pub(crate) reviewing: Mutex<()>,
     peers: OnceLock<Box<Peers>>,
     counts: [AtomicU64; 6],
+    blocks_apply: AtomicBool,
 }
 
 /// Asks other nodes for blobs, and returns what they have in the same order. The flag is set if the
@@ -167,6 +168,7 @@ impl Values {
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
         let cache = Cache::with_options(options, Allocated, hasher, lifecycle);
         let (unwritten, unwritten_bytes, writing, reviewing, peers, counts) = Default::default();
+        let blocks_apply = AtomicBool::new(false);
         let due_bytes = BATCH_BYTES.min(cache.capacity() / 8);
         Self {
             files,
@@ -178,6 +180,7 @@ impl Values {
             reviewing,
             peers,
             counts,
+            blocks_apply,
         }
     }
 
@@ -213,6 +216,11 @@ impl Values {
             written_bytes,
             needed,
         }
+    }
+
+    /// Whether a command waits for a file or a peer, and all later ones with it.
+    pub fn blocks_apply(&self) -> bool {
+        self.blocks_apply.load(Relaxed)
     }
 
     /// Whether the host should call [`write`](Self::write).
@@ -281,8 +289,8 @@ impl Values {
     }
 
     /// Looks for good copies of damaged blobs, here and at the peers. The next write stores them.
-    /// Returns why the others cannot be read.
-    pub fn repair(&self, damaged: &[StoredBlob]) -> Vec<ValueError> {
+    /// Returns the others, and why they cannot be read.
+    pub fn repair(&self, damaged: &[StoredBlob]) -> Vec<(StoredBlob, ValueError)> {
         let mut missing = (Vec::new(), Vec::new());
         for blob in damaged {
             match self.read_here(blob.id()) {
@@ -292,7 +300,7 @@ impl Values {
         }
         let mut copies = self.fetch(&missing.0, false).into_iter();
         let lost = missing.0.iter().zip(missing.1).filter(|_| copies.next().flatten().is_none());
-        lost.map(|(blob, cause)| ValueError::new(blob, &cause)).collect()
+        lost.map(|(blob, cause)| (blob.clone(), ValueError::new(blob, &cause))).collect()
     }
 
     /// Reads a blob without a peer and past the cache.
@@ -325,11 +333,14 @@ impl Values {
 
     /// Reads a blob that is not in memory.
     fn load(&self, blob: &StoredBlob, purpose: Purpose) -> Result<Bytes, ValueError> {
-        let id = blob.id();
+        let (id, is_vital) = (blob.id(), purpose == Purpose::Apply);
+        self.blocks_apply.fetch_or(is_vital, Relaxed);
         let bytes = self.read_file(id).or_else(|cause| {
-            let copies = self.fetch(core::slice::from_ref(blob), purpose == Purpose::Apply);
+            let copies = self.fetch(core::slice::from_ref(blob), is_vital);
             copies.into_iter().next().flatten().ok_or_else(|| ValueError::new(blob, &cause))
-        })?;
+        });
+        self.blocks_apply.fetch_and(!is_vital, Relaxed);
+        let bytes = bytes?;
         let is_cached = match purpose {
             Purpose::Get | Purpose::Apply => true,
             // The parts of the cache do not fill at the same pace.

@@ -76,7 +76,7 @@ those members instead; if a backup is newer than the survivors, use 'raftd resto
         The same as for raftd, if peers use TLS: all three.
   --accept-damaged-values
         Recover although files of values are damaged. Start the member with --incremental-snapshots:
-        it names the keys, which have to be written or deleted before others can join.
+        it names the keys, which have to be replaced and compacted before others can join.
   --accept-data-loss
         With that flag: if a transaction in the log tests a damaged value with less or greater, drop
         it and all later writes.

@@ -3,6 +3,7 @@
 
 pub(crate) mod peers;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_kv::{SharedStore, ValueError, Values};
-use raft_runtime::application::BlobStore;
+use raft_runtime::application::{BlobId, BlobStore};
 use raft_runtime::{SnapshotError, SnapshotSource};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -103,8 +104,11 @@ const LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// A repair asks for this many blobs at once: 64 MiB at most.
 const REPAIRED_AT_ONCE: usize = 64;
 
-/// The log names this many values without a good copy.
-const NAMED_MAX: usize = 10;
+/// The log names each value without a good copy once, and this many each time.
+const REPEATED_MAX: usize = 10;
+
+/// One attempt to repair names at most this many, and leaves the others to the next.
+const NAMED_MAX: usize = 10_000;
 
 impl ValueFiles {
     /// What is wrong with the files. The log names the keys, which not every client may know.
@@ -157,6 +161,24 @@ pub(crate) async fn write(member: Arc<Member>, values: Arc<Values>) {
     }
 }
 
+/// Passes the leadership on while a command waits for a file. A leader that applies nothing ends no
+/// lease, so the locks of dead clients would stay held on all members.
+pub(crate) async fn lead_only_with_values(member: Arc<Member>, values: Arc<Values>) {
+    let (raft, mut before) = (&member.raft, None);
+    loop {
+        sleep(2 * member.config.election_timeout).await;
+        let stuck_at = values.blocks_apply().then(|| raft.applied_index());
+        let is_stuck = std::mem::replace(&mut before, stuck_at) == stuck_at && stuck_at.is_some();
+        if is_stuck && raft.leader() == Some(raft.id()) {
+            let error = raft.transfer_leadership(None).await.err().map(|it| it.to_string());
+            tracing::warn!(
+                error,
+                "a command waits for a value, so another member should lead; check the disk"
+            );
+        }
+    }
+}
+
 /// Lets the next sweep free the values that were compacted since the last call.
 pub(super) async fn release_compacted(member: &Member) {
     let (store, compacted) = (member.store.clone(), member.store.compacted_revision());
@@ -182,6 +204,7 @@ pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
     // Files may have been lost while the member was down.
     let (mut scrub_at, mut repair_at) = (Instant::now() + SCRUB_PAUSE, Some(Instant::now()));
     let (mut known, mut repaired, mut logged_at) = (0, 0, None);
+    let seen = Arc::new(Mutex::new(BTreeSet::new()));
     loop {
         let own = Arc::clone(&values);
         let is_scrub_due = Instant::now() >= scrub_at;
@@ -204,9 +227,11 @@ pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
         }
         if repair_at.is_some_and(|at| Instant::now() >= at) {
             let (began, store, own) = (Instant::now(), member.store.clone(), Arc::clone(&values));
-            let (count, named) = on_thread(move || repair(&store, &own)).await;
+            let seen = Arc::clone(&seen);
+            let (count, named) = on_thread(move || repair(&store, &own, &mut seen.lock())).await;
             let before = member.value_files.damaged.swap(count, Ordering::Relaxed);
-            if before != count || logged_at.is_none_or(|at: Instant| at.elapsed() > LOG_INTERVAL) {
+            let is_news = before != count || named.len() > REPEATED_MAX;
+            if is_news || logged_at.is_none_or(|at: Instant| at.elapsed() > LOG_INTERVAL) {
                 logged_at = Some(Instant::now());
                 for line in
                     named.iter().map(ValueError::to_string).chain(member.value_files.troubles())
@@ -227,17 +252,27 @@ pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
     }
 }
 
-/// Returns the number of blobs that are still damaged, and the errors of the first.
-fn repair(store: &SharedStore, values: &Values) -> (u64, Vec<ValueError>) {
+/// Returns the number of blobs that are still damaged, and the errors for the log. `seen` has the
+/// blobs that the log has named.
+fn repair(
+    store: &SharedStore,
+    values: &Values,
+    seen: &mut BTreeSet<(i64, BlobId)>,
+) -> (u64, Vec<ValueError>) {
     let (damaged, mut left, mut named) = (store.review_values(), 0, Vec::new());
     for blobs in damaged.chunks(REPAIRED_AT_ONCE) {
         if values.make_room().is_err() {
             // The task that writes reports this.
             return (damaged.len() as u64, named);
         }
-        let errors = values.repair(blobs);
-        left += errors.len();
-        named.extend(errors.into_iter().take(NAMED_MAX - named.len()));
+        for (blob, error) in values.repair(blobs) {
+            let is_new = named.len() < NAMED_MAX && seen.insert((blob.revision(), blob.id()));
+            named.extend((is_new || left < REPEATED_MAX).then_some(error));
+            left += 1;
+        }
+    }
+    if left == 0 {
+        seen.clear();
     }
     (left as u64, named)
 }
@@ -245,13 +280,12 @@ fn repair(store: &SharedStore, values: &Values) -> (u64, Vec<ValueError>) {
 #[cfg(test)]
 mod tests {
     use raft_kv::{Command, PutRequest};
-    use raft_runtime::application::BlobId;
     use raft_runtime::{EntryId, StateMachine as _};
 
     use super::*;
     use crate::member::state_machine::Machine;
 
-    /// A disk that is full for more attempts than it takes to fill the memory.
+    /// A disk that is full for more attempts than it takes to fill the memory, and keeps nothing.
     #[derive(Default)]
     struct Full(AtomicU64);
 
@@ -269,8 +303,8 @@ mod tests {
             Box::new(())
         }
 
-        fn keep(&self, _: &[BlobId]) -> Vec<usize> {
-            Vec::new()
+        fn keep(&self, ids: &[BlobId]) -> Vec<usize> {
+            (0..ids.len()).collect()
         }
 
         fn scrub(&self) -> (u64, Option<SnapshotError>) {
@@ -299,6 +333,22 @@ mod tests {
             let put = Command::Put(PutRequest { key: b"k", value, ..PutRequest::default() });
             machine.apply(EntryId::ZERO, &put.encode()).unwrap();
             assert_eq!(machine.store.values().unwrap().is_due(), is_due);
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn each_lost_value_is_named_once_and_the_first_ones_again() {
+        let mut machine = machine(0, u64::MAX);
+        for number in 0..30_u8 {
+            let (key, value) = (&[number], &[number; 2000]);
+            let put = Command::Put(PutRequest { key, value, ..PutRequest::default() });
+            machine.apply(EntryId::ZERO, &put.encode()).unwrap();
+        }
+        let (values, mut seen) = (machine.store.values().unwrap(), BTreeSet::new());
+        while values.write().is_err() {}
+        for expected in [30, REPEATED_MAX] {
+            let (count, named) = repair(&machine.store, values, &mut seen);
+            assert_eq!((count, named.len()), (30, expected));
         }
     }
 

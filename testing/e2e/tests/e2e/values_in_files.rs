@@ -76,6 +76,15 @@ fn spoil(cluster: &Cluster, key: usize) -> String {
     format!("{} at {offset}", path.display())
 }
 
+/// Replaces the file of a key by a pipe, whose opening waits for its other end. Returns the pipe.
+fn hang(cluster: &Cluster, key: usize) -> PathBuf {
+    let pipe = cluster.dir().join("pipe");
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    fs::hard_link(&pipe, cluster.dir().join("link")).unwrap();
+    fs::rename(cluster.dir().join("link"), place_of(cluster, key).0).unwrap();
+    pipe
+}
+
 fn all() -> pb::RangeRequest {
     pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() }
 }
@@ -172,14 +181,10 @@ async fn counts_and_keys_read_no_file_and_neither_lists_nor_backups_flush_the_ca
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_hangs_stalls_only_its_readers_and_no_progress_overtakes_their_events() {
     let cluster = filled(3, 0).await;
-    let (client, (path, _)) = (cluster.client(0), place_of(&cluster, 5));
+    let client = cluster.client(0);
     let mut watch = client.watch().await.unwrap();
     watch.create(pb::WatchCreateRequest { start_revision: 0, ..from_the_start() }).await;
-    // The opening of a pipe waits for its other end.
-    let pipe = cluster.dir().join("pipe");
-    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-    fs::hard_link(&pipe, cluster.dir().join("link")).unwrap();
-    fs::rename(cluster.dir().join("link"), &path).unwrap();
+    let pipe = hang(&cluster, 5);
     let mut reads = pin!(futures_util::future::join_all((0..4).map(|_| client.read("k05"))));
     let before = metric(&cluster, 0, "raftd_value_reads_total ").await;
     for client in [cluster.client(0), cluster.client(0)] {
@@ -205,6 +210,39 @@ async fn a_file_that_hangs_stalls_only_its_readers_and_no_progress_overtakes_the
     assert!(reads.await.into_iter().all(|read| read.unwrap() == Some(value(5))));
     let first = watch.next().await.unwrap().events.pop().expect("the event comes first");
     assert!(first.kv.unwrap().mod_revision == revision && first.prev_kv.unwrap().value == value(5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_command_waits_for_a_file_lets_another_member_end_the_leases() {
+    let cluster = filled(3, 0).await;
+    let request = pb::MoveLeaderRequest { target_id: cluster.member_id(0) };
+    let lead = || async { cluster.client(cluster.leader().await).move_leader(request).await };
+    eventually("the transfer", lead).await;
+    hang(&cluster, 5);
+    let client = cluster.client(1);
+    eventually("a write", || client.txn(guarded(5, CompareResult::Greater, value(5)))).await;
+    let grant = || client.lease_grant(pb::LeaseGrantRequest { ttl: 1, id: 0 });
+    let request =
+        pb::LeaseTimeToLiveRequest { id: eventually("a lease", grant).await.id, keys: false };
+    let ttl = async || client.lease_time_to_live(request).await.map_or(0, |it| it.ttl);
+    eventually("its end", async || (ttl().await < 0).then_some(()).ok_or("it lives")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_that_waits_for_a_file_ends_with_its_client_and_a_member_with_its_signal() {
+    let mut cluster = filled(1, 0).await;
+    hang(&cluster, 5);
+    let (client, streams) = (cluster.client(0), "etcd_debugging_mvcc_watch_stream_total ");
+    let reads = metric(&cluster, 0, "raftd_value_reads_total ").await;
+    let watch = client.watch().await.unwrap();
+    let request =
+        pb::WatchCreateRequest { key: "k05".into(), range_end: "".into(), ..from_the_start() };
+    watch.send(RequestUnion::CreateRequest(request));
+    until(&cluster, "raftd_value_reads_total ", |now| now > reads).await;
+    assert_eq!(metric(&cluster, 0, streams).await, 1);
+    drop((watch, client));
+    until(&cluster, streams, |count| count == 0).await;
+    assert!(cluster.stop(0).await.success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -525,6 +563,8 @@ async fn an_index_that_would_not_fit_refuses_writes_until_keys_are_deleted() {
     let is_clear = error.message().contains("--value-cache-bytes");
     assert!(error.code() == Code::ResourceExhausted && is_clear, "{error}");
     assert!((10..30).contains(&written), "{written}");
+    let errors = client.status(pb::StatusRequest {}).await.unwrap().errors;
+    assert!(errors.concat().contains("--value-cache-bytes"), "{errors:?}");
     let delete =
         pb::DeleteRangeRequest { key: "s".into(), range_end: "t".into(), ..Default::default() };
     let revision = client.delete_range(delete).await.unwrap().header.unwrap().revision;

@@ -7,6 +7,7 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raft_api::EtcdError;
 use raft_api::etcdserverpb::WatchResponse;
 use raft_api::prost::Message as _;
 use raft_api::tonic::body::Body;
@@ -22,6 +23,7 @@ use crate::api::encoding::framing::PREFIX_BYTES;
 use crate::api::encoding::response::of_pieces;
 use crate::api::stream_metrics::Streamed;
 use crate::member::Member;
+use crate::shutdown::asked_to_stop;
 use crate::store::overtaken::{must_keep_up, overtaken};
 
 /// The sending side of a stream.
@@ -216,7 +218,16 @@ impl Responses {
             } else {
                 drop(place);
                 let unread = std::mem::take(&mut self.output);
-                self.output = Box::pin(self.origin.read(&self.member, unread)).await?;
+                let mut stopping = self.member.stopping.subscribe();
+                // The disk may hang for longer than clients wait, and each stream holds events.
+                self.output = tokio::select! {
+                    read = Box::pin(self.origin.read(&self.member, unread)) => read?,
+                    () = self.pieces.closed() => return Err(End::Gone),
+                    status = overtaken(store, self.since) => return Err(status.into()),
+                    () = asked_to_stop(&mut stopping) => {
+                        return Err(End::Refused(EtcdError::Stopped.into()));
+                    }
+                };
             }
             must_keep_up(store, self.since)?;
         }

@@ -35,7 +35,8 @@ impl Losses {
     pub(super) fn describe(&self) -> String {
         let head = format!(
             "warning    values that cannot be read and are left out: {}; start the member with \
-             --incremental-snapshots, and replace the keys that its log names before others join\n",
+             --incremental-snapshots, replace the keys that its log names, and compact before \
+             others join\n",
             self.values
         );
         self.named.iter().fold(head, |text, line| text + "           " + line + "\n")
