@@ -3,6 +3,7 @@
 //! The tests show what a killed process and a power loss cost, and that a disk that may have lost
 //! acknowledged writes reports it.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use raft_core::{Entry, GroupId, HardState, NodeId, Payload, Persist, Term};
 use raft_sim::choice::Choices;
 use raft_sim::disk::{CallFault, Crash, SimDisk};
-use raft_storage::disk::Environment;
+use raft_storage::disk::{Disk as _, Environment, OpenMode};
 use raft_storage::{Alignment, FileOptions, FileStorage, Storage, StorageError, SyncMode};
 
 use super::checker::{Checker, each_step, kill, lose_all_pending, open_in, profile};
@@ -255,4 +256,21 @@ fn a_prepared_segment_costs_the_write_one_sync() {
     }
     assert!(rotations > 5, "segments ended: {rotations}");
     assert_eq!(storage.stats().bytes_filled, filled, "recycled files have their blocks");
+}
+
+/// A segment may end with blocks that were reserved for a batch and never got one.
+#[test]
+fn unused_blocks_of_a_segment_are_synced_before_the_next_one_begins() {
+    let (disk, mut storage) = fresh(full());
+    storage.persist(&[named("log").writes()[0].persist()]).unwrap();
+    storage.reserve(&[append(0, (1, 0), &[(1, 6 << 10)]).persist()]).unwrap();
+    let path = Path::new("/srv/node/wal/00-0000000000000001.wal");
+    let len = |disk: &SimDisk| {
+        // A new handle ends the process that has the old one.
+        let copy = disk.fork(Choices::random(1));
+        copy.handle().open(path, OpenMode::Read).unwrap().bytes().unwrap()
+    };
+    assert!(len(&lose_all_pending(&disk)) < len(&disk), "zeros were written");
+    write(&mut storage, 1, 40 << 10);
+    assert_eq!(len(&lose_all_pending(&disk)), len(&disk));
 }

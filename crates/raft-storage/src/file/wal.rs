@@ -86,7 +86,7 @@ struct Active {
     at: u64,
     /// The end of the allocated blocks.
     filled: u64,
-    /// Whether a batch waits for its sync.
+    /// Whether a batch or new zeros wait for their sync.
     dirty: bool,
 }
 
@@ -245,6 +245,8 @@ impl Wal {
         };
         let end = active.at + bytes;
         if end > active.filled {
+            // The segment may end before a batch is written here.
+            active.dirty = true;
             active
                 .file
                 .allocate_zeroed(end)
