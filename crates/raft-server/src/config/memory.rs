@@ -9,7 +9,7 @@ use super::go_flags::Parsed;
 /// The memory of a member whose large values are in files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueMemory {
-    /// The size of the cache of values. Default a quarter of the memory limit.
+    /// The size of the cache of values. Default an eighth of the memory limit.
     pub cache_bytes: u64,
     /// The limit for keys, versions and small values; `None` if the memory is unknown.
     pub index_bytes_max: Option<u64>,
@@ -24,7 +24,7 @@ pub(crate) struct Memory {
 }
 
 /// Without a limit, other programs share the machine, and the page cache uses what they leave.
-const SHARED_CACHE_BYTES_MAX: u64 = 512 << 20;
+const SHARED_CACHE_BYTES_MAX: u64 = 256 << 20;
 
 impl Memory {
     pub(crate) fn of_process() -> Self {
@@ -59,8 +59,8 @@ impl Memory {
     /// The index gets two thirds of what the cache leaves. The rest is for requests, the log, and
     /// the values that wait for their files.
     fn share(self, cache_bytes: Option<u64>) -> ValueMemory {
-        let shared = self.machine.map_or(u64::MAX, |bytes| bytes / 4).min(SHARED_CACHE_BYTES_MAX);
-        let cache_bytes = cache_bytes.unwrap_or_else(|| self.limit.map_or(shared, |it| it / 4));
+        let shared = self.machine.map_or(u64::MAX, |bytes| bytes / 8).min(SHARED_CACHE_BYTES_MAX);
+        let cache_bytes = cache_bytes.unwrap_or_else(|| self.limit.map_or(shared, |it| it / 8));
         let index_bytes_max = self.bytes().map(|bytes| bytes.saturating_sub(cache_bytes) / 3 * 2);
         ValueMemory { cache_bytes, index_bytes_max }
     }
@@ -74,7 +74,7 @@ pub(super) fn value_memory(parsed: &mut Parsed) -> Option<ValueMemory> {
     if let Some((chosen, bytes)) = chosen.zip(memory.bytes()).filter(|(it, bytes)| it >= bytes) {
         parsed.problems.push(format!(
             "--value-cache-bytes={chosen} leaves nothing of the {bytes} bytes of memory that this \
-             process may take; write a quarter of that, or auto"
+             process may take; write an eighth of that, or auto"
         ));
     }
     Some(memory.share(chosen))
@@ -96,21 +96,21 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_takes_a_quarter_of_the_lowest_limit_in_either_version_of_cgroups() {
+    fn the_cache_takes_an_eighth_of_the_lowest_limit_in_either_version_of_cgroups() {
         let container =
             [("/proc/self/cgroup", "0::/\n"), ("/sys/fs/cgroup/memory.max", "1610612736\n")];
-        assert_eq!([None, Some(0)].map(|it| shares(&container, it)), [(384, 768), (0, 1024)]);
+        assert_eq!([None, Some(0)].map(|it| shares(&container, it)), [(192, 896), (0, 1024)]);
         let unit = [
             ("/proc/self/cgroup", "0::/system.slice/raftd.service\n"),
             ("/sys/fs/cgroup/system.slice/raftd.service/memory.max", "max\n"),
             ("/sys/fs/cgroup/system.slice/memory.max", "4294967296\n"),
         ];
-        assert_eq!(shares(&unit, None), (1024, 2048));
+        assert_eq!(shares(&unit, None), (512, 2389));
         let first_version = [
             ("/proc/self/cgroup", "5:cpu:/other\n4:memory:/docker/1f\n0::/\n"),
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "1610612736\n"),
         ];
-        assert_eq!(shares(&first_version, None), (384, 768));
+        assert_eq!(shares(&first_version, None), (192, 896));
     }
 
     #[test]
@@ -119,8 +119,8 @@ mod tests {
             ("/proc/self/cgroup", "4:memory:/\n"),
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
         ];
-        assert_eq!([shares(&[], None), shares(&unlimited, None)], [(512, 5120); 2]);
+        assert_eq!([shares(&[], None), shares(&unlimited, None)], [(256, 5290); 2]);
         let unknown = Memory::read(|_| None).share(None);
-        assert_eq!(unknown, ValueMemory { cache_bytes: 512 << 20, index_bytes_max: None });
+        assert_eq!(unknown, ValueMemory { cache_bytes: 256 << 20, index_bytes_max: None });
     }
 }

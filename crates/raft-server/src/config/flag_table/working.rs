@@ -400,7 +400,7 @@ pub static WORKING: &[Row] = &[
         "value-cache-bytes",
         "auto",
         "536870912",
-        "Memory for the values of those files, in bytes; auto is a quarter of the memory limit.",
+        "Memory for the values of those files, in bytes; auto is an eighth of the memory limit.",
     ),
     works(
         Group::Raft,
