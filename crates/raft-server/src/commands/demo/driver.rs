@@ -25,9 +25,9 @@ use crate::config::Scheme;
 
 /// Runs the demo and checks its result.
 pub(super) async fn drive(options: &DemoOptions, dir: &Path) -> Result<Report, ClusterError> {
-    // Ports below the range that the system gives to outgoing connections: no other process gets
-    // the port of a killed member before it is restarted. Demos at the same time start apart.
-    let search_from = 10_000 + u16::try_from(std::process::id() % 90).unwrap_or(0) * 200;
+    // The ports lie below those of outgoing connections and of `raft_supervisor::Ports`, so that no
+    // other process gets that of a killed member. Demos at the same time start apart.
+    let search_from = 4000 + u16::try_from(std::process::id() % 30).unwrap_or(0) * 200;
     let wanted =
         Wanted { nodes: Some(options.nodes), base_port: None, search_from, scheme: Scheme::Http };
     let mut layout = Layout::open(dir, wanted, &is_port_free)?;
