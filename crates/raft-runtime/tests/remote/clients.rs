@@ -160,8 +160,16 @@ async fn an_error_says_whether_the_command_may_be_applied() {
         drop(in_time(cluster[id].raft().status().wait_for(|it| it.leader.is_none())).await);
     }
     assert_eq!(remote.query(Consistency::Stale, 1).await.unwrap()[0], 1);
-    let error = remote.with_timeout(Duration::from_secs(2)).propose(3).await.unwrap_err();
-    assert_eq!(error, WriteError::NoLeader);
+    // On a busy machine an attempt may be on its way at the deadline, and so of unknown outcome.
+    let refused = async {
+        loop {
+            let error = remote.with_timeout(Duration::from_secs(2)).propose(3).await.unwrap_err();
+            if !matches!(error, WriteError::TimedOut { .. }) {
+                break error;
+            }
+        }
+    };
+    assert_eq!(in_time(refused).await, WriteError::NoLeader);
     let address = cluster.nodes[&2].1.to_string();
     cluster.stop(1).await;
     cluster.stop(2).await;

@@ -178,7 +178,8 @@ async fn a_client_that_reads_no_answers_is_disconnected() {
     socket.set_recv_buffer_size(4 << 10).unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], cluster.ports().client(0)));
     let mut stream = socket.connect(address).await.unwrap();
-    let call = http2::headers("/x/y");
+    // The answer repeats the name of the service, so a long one fills the buffers with fewer calls.
+    let call = http2::headers(&format!("/{}/y", "x".repeat(120)));
     let asking = async {
         let mut sent = stream.write_all(&http2::preface(&[])).await;
         for first in (1..).step_by(200) {
