@@ -242,3 +242,35 @@ const FILES: [(&str, &str, &str); 10] = [
 
 /// One member's view, or why there is none.
 type View = Value;
+
+#[cfg(test)]
+mod tests {
+    use super::{FILES, SCRIPT};
+
+    /// The name behind each `keyword` in the script.
+    fn names_after<'a>(script: &'a str, keyword: &'a str) -> impl Iterator<Item = &'a str> {
+        script.split(keyword).skip(1).filter_map(|it| it.split([' ', '(']).next())
+    }
+
+    /// A browser finds a missing import only when it reaches the call, which may need a rare state.
+    #[test]
+    fn a_script_imports_each_function_that_it_calls_from_another() {
+        let scripts = || FILES.into_iter().filter(|(_, kind, _)| *kind == SCRIPT);
+        let exports = ["export const ", "export function ", "export async function "];
+        let exported: Vec<&str> = scripts()
+            .flat_map(|(.., script)| exports.into_iter().flat_map(|it| names_after(script, it)))
+            .collect();
+        for (path, _, script) in scripts() {
+            let imports = script.lines().filter(|line| line.starts_with("import "));
+            let known: Vec<&str> = imports
+                .flat_map(|line| line.split([' ', ',']))
+                .chain(["const ", "function "].into_iter().flat_map(|it| names_after(script, it)))
+                .collect();
+            for name in exported.iter().filter(|name| !known.contains(name)) {
+                let is_called =
+                    [' ', '{', '('].iter().any(|it| script.contains(&format!("{it}{name}(")));
+                assert!(!is_called, "{path} calls {name} without importing it");
+            }
+        }
+    }
+}

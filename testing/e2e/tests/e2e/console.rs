@@ -188,6 +188,25 @@ async fn the_log_of_an_unreachable_member_follows_the_scale() {
     assert!((drawn - demanded).abs() < 1e-4, "the log fills {drawn}, not {demanded}");
 }
 
+/// Entries are in flight only for a moment, so the test adds them to the state that the page gets.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_shows_entries_in_flight() {
+    const IN_FLIGHT: &str = "
+        const real = fetch;
+        window.fetch = async (...request) => {
+            const answer = await (await real(...request)).json();
+            for (const one of Object.values(answer.views ?? {}).flatMap((it) => it.progress ?? [])) {
+                Object.assign(one, { next: one.accepted + 4, inflight_bytes: 2000 });
+            }
+            return Response.json(answer);
+        }";
+    let Some(browser) = Browser::start().await else { return };
+    let cluster = Cluster::with_members(2).await;
+    browser.open(&format!("{}/console", cluster.url(0))).await;
+    browser.run(IN_FLIGHT).await;
+    browser.shows("#members [data-role=follower] .flight", "3 in flight, 2.0 KB").await;
+}
+
 /// With authentication, the page has a form to sign in.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_has_a_form_to_sign_in() {

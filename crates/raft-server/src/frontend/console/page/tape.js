@@ -2,7 +2,7 @@
 //
 // The scale is fixed while the logs grow, and moves on when they reach its end.
 
-import { count } from "./words.js";
+import { bytes, count } from "./words.js";
 
 const POSITIONS = { applied: "applied", committed: "commit", durable: "durable", last: "last" };
 let axis = { from: 0, to: 50 };
