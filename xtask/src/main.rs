@@ -157,7 +157,9 @@ fn cargo() -> Command {
 fn with_raftd(root: &Path, program: &str) -> Result<Command, Box<dyn Error>> {
     let target = root.join("target");
     let mut build = cargo();
-    build.args(["build", "--locked", "--workspace", "--bin", "raftd", "--bin", program]);
+    // With a test among the targets, cargo selects the features of `cargo test` and shares its build.
+    build.args(["build", "--locked", "--workspace", "--test", "e2e"]);
+    build.args(["--bin", "raftd", "--bin", program]);
     succeed(build.arg("--target-dir").arg(&target).current_dir(root))?;
     let mut command = Command::new(target.join("debug").join(program));
     command.arg(target.join("debug/raftd"));
