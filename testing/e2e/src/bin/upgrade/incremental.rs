@@ -4,7 +4,7 @@ use std::path::Path;
 
 use raft_api::etcdserverpb::DefragmentRequest;
 use raft_api::tonic::Status;
-use raft_tests::eventually;
+use raft_tests::{eventually, http};
 
 use super::{PROGRESS, Run, Version, set_version};
 
@@ -17,13 +17,18 @@ pub(super) async fn run(old: &Path, new: &Path) -> Result<(), Status> {
         run.cluster.client(member).defragment(DefragmentRequest {}).await?;
     }
     run.lose_disk("two members have the flag, and the old one loses its disk", 2).await?;
-    assert!(!(0..3).any(|member| run.has_blobs(member)), "an old member could not read them");
+    for member in 0..2 {
+        assert!(!run.is_incremental(member).await, "an old member could not read the snapshot");
+    }
 
     run.kill_and_start(2, on).await;
     for member in 0..3 {
         eventually("the snapshots are incremental", || async {
             run.cluster.client(member).defragment(DefragmentRequest {}).await?;
-            run.has_blobs(member).then_some(()).ok_or_else(|| Status::not_found("not yet"))
+            run.is_incremental(member)
+                .await
+                .then_some(())
+                .ok_or_else(|| Status::not_found("not yet"))
         })
         .await;
     }
@@ -57,6 +62,15 @@ impl Run {
         self.load.progress(PROGRESS).await;
         set_version(&mut self.cluster, member, version);
         self.cluster.restart(member).await;
+    }
+
+    /// Whether the newest snapshot names values. The files alone do not tell: a member with the flag
+    /// keeps its values there in either format.
+    async fn is_incremental(&self, member: usize) -> bool {
+        let metrics = http(self.cluster.ports().client(member), "GET", "/metrics").await;
+        let metrics = metrics.expect("the member runs").body;
+        let named = metrics.lines().find_map(|line| line.strip_prefix("raft_snapshot_blob_bytes "));
+        named.expect("the new version has this metric") != "0"
     }
 
     fn has_blobs(&self, member: usize) -> bool {
