@@ -157,7 +157,8 @@ fn cargo() -> Command {
 fn with_raftd(root: &Path, program: &str) -> Result<Command, Box<dyn Error>> {
     let target = root.join("target");
     let mut build = cargo();
-    // With a test among the targets, cargo selects the features of `cargo test` and shares its build.
+    // With a test among the targets, cargo selects the features of `cargo test` and shares its
+    // build.
     build.args(["build", "--locked", "--workspace", "--test", "e2e"]);
     build.args(["--bin", "raftd", "--bin", program]);
     succeed(build.arg("--target-dir").arg(&target).current_dir(root))?;

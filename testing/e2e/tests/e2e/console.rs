@@ -195,7 +195,8 @@ async fn the_page_shows_entries_in_flight() {
         const real = fetch;
         window.fetch = async (...request) => {
             const answer = await (await real(...request)).json();
-            for (const one of Object.values(answer.views ?? {}).flatMap((it) => it.progress ?? [])) {
+            const views = Object.values(answer.views ?? {});
+            for (const one of views.flatMap((view) => view.progress ?? [])) {
                 Object.assign(one, { next: one.accepted + 4, inflight_bytes: 2000 });
             }
             return Response.json(answer);

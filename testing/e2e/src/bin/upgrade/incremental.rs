@@ -64,8 +64,8 @@ impl Run {
         self.cluster.restart(member).await;
     }
 
-    /// Whether the newest snapshot names values. The files alone do not tell: a member with the flag
-    /// keeps its values there in either format.
+    /// Whether the newest snapshot names values. The files alone do not tell: a member with the
+    /// flag keeps its values there in either format.
     async fn is_incremental(&self, member: usize) -> bool {
         let metrics = http(self.cluster.ports().client(member), "GET", "/metrics").await;
         let metrics = metrics.expect("the member runs").body;
