@@ -52,16 +52,21 @@ pub(crate) async fn compact_to_fit(
     limit: &Quota,
     decisions: &Decisions,
 ) {
-    let mut futile_at = None;
-    while let Some(before) = limit.nearest() {
-        // A store that is far from its quota lets an idle member sleep longer.
-        sleep(if before.used < before.max / 2 { FIT_STEP * 5 } else { FIT_STEP }).await;
+    let mut futile = [None; 2];
+    let is_near = |is_index| limit.limit(is_index).is_some_and(|it| it.used >= it.max / 2);
+    // The limits take turns, because the keys may fill one while the history fills the other.
+    for is_index in [false, true].into_iter().cycle() {
+        if !is_index {
+            // A store that is far from its limits lets an idle member sleep longer.
+            sleep(if is_near(false) || is_near(true) { FIT_STEP } else { FIT_STEP * 5 }).await;
+        }
         // The size is read last, so that it is never from before a reclaim that has ended.
         let (stats, frozen) = (store.stats(), store.clone());
-        let nearest @ Limit { used, max, is_index } = limit.nearest().unwrap_or(before);
+        let Some(own @ Limit { used, max, .. }) = limit.limit(is_index) else { continue };
+        let futile_at = &mut futile[usize::from(is_index)];
         let share = |percent: u64| max / 100 * percent;
         // Other members refuse writes too, and the leader does not learn of that.
-        let is_full = limit.is_full() || used >= share(FULL_PERCENT);
+        let is_full = own.is_full || used >= share(FULL_PERCENT);
         if !is_full && used < share(FIT_BEGIN_PERCENT) || raft.leader() != Some(raft.id()) {
             continue;
         }
@@ -77,18 +82,18 @@ pub(crate) async fn compact_to_fit(
             .max(share(FIT_BEGIN_PERCENT - FIT_END_PERCENT));
         // Half of the history stays, because lists and watches that are under way need the newest.
         let search = move || {
-            let (_, history) = nearest.revision_that_frees(&frozen, 2 * excess);
-            nearest.revision_that_frees(&frozen, excess.min(history / 2))
+            let (_, history) = own.revision_that_frees(&frozen, 2 * excess);
+            own.revision_that_frees(&frozen, excess.min(history / 2))
         };
         let Ok((oldest, freed)) = spawn_blocking(search).await else { return };
         let little = share(1);
         // If the keys themselves fill the store, watches would lose their history for little,
         // which is worth it only to take writes again.
         if freed <= if is_full { 0 } else { little } || oldest <= stats.compacted_revision {
-            futile_at = Some(((stats.revision, is_full), Instant::now()));
+            *futile_at = Some(((stats.revision, is_full), Instant::now()));
         } else if compact(raft, store, oldest).await {
             // After a small gain the next search waits, or every write would cause a compaction.
-            futile_at = (freed <= little).then(|| ((0, is_full), Instant::now()));
+            *futile_at = (freed <= little).then(|| ((0, is_full), Instant::now()));
             let why = if is_index {
                 format!("the index was near its limit of {max} bytes")
             } else {

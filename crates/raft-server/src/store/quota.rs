@@ -40,6 +40,8 @@ pub(crate) struct Limit {
     pub(crate) used: u64,
     pub(crate) max: u64,
     pub(crate) is_index: bool,
+    /// Whether this member refuses writes because of it.
+    pub(crate) is_full: bool,
 }
 
 impl Limit {
@@ -115,14 +117,15 @@ impl Quota {
         Self { index_bytes_max, ..self }
     }
 
-    /// The limit that the store is nearest to.
-    pub(crate) fn nearest(&self) -> Option<Limit> {
-        let quota =
-            self.bytes_max.map(|max| Limit { used: self.store.bytes(), max, is_index: false });
-        let index =
-            self.index_bytes_max.map(|max| Limit { used: self.index_bytes(), max, is_index: true });
-        let share = |it: &Limit| (u128::from(it.used) << 32) / u128::from(it.max.max(1));
-        index.into_iter().chain(quota).max_by_key(share)
+    /// The limit of the index, or the quota.
+    pub(crate) fn limit(&self, is_index: bool) -> Option<Limit> {
+        let (used, max) = if is_index {
+            (self.index_bytes(), self.index_bytes_max?)
+        } else {
+            (self.store.bytes(), self.bytes_max?)
+        };
+        let is_full = self.is_full() && is_index == self.full_index().is_some();
+        Some(Limit { used, max, is_index, is_full })
     }
 
     /// The memory of all but the large values.

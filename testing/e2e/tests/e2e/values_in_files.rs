@@ -588,3 +588,24 @@ async fn small_history_beside_large_values_is_compacted_before_the_index_is_full
     }
     cluster.log(0).wait_for(0, "the index was near its limit").await;
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn history_is_compacted_for_the_quota_although_keys_fill_more_of_the_index() {
+    let mut cluster = filled(1, 0).await;
+    let memory = metric(&cluster, 0, "raftd_index_max_bytes ").await / 2 * 3;
+    cluster.kill(0).await;
+    let more =
+        ["--auto-compaction-mode=quota", "--quota-backend-bytes=10000000"].map(str::to_owned);
+    cluster.set_flags(0, &[flags(memory - 600_000), more.to_vec()].concat());
+    cluster.restart(0).await;
+    let client = cluster.client(0);
+    while let bytes @ ..370_000 = metric(&cluster, 0, "raftd_index_bytes ").await {
+        client.write(&format!("{bytes:8000}"), "").await.unwrap();
+    }
+    // This history ends at 83 % of the quota.
+    for _ in 0..6 {
+        client.write("large", &"v".repeat(1_100_000)).await.unwrap();
+    }
+    cluster.log(0).wait_for(0, "bytes of a quota of").await;
+}
