@@ -219,6 +219,7 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     if let Some(stored) = member.store.values() {
         background.spawn(values::write(Arc::clone(member), Arc::clone(stored)));
         background.spawn(values::lead_only_with_values(Arc::clone(member), Arc::clone(stored)));
+        background.spawn(incremental_snapshots::defrag_full_disk(Arc::clone(member)));
         background.spawn(values::mend(Arc::clone(member), Arc::clone(stored)));
     }
     let (raft, store) = (member.raft.clone(), member.store.clone());

@@ -72,6 +72,21 @@ pub(crate) async fn follow(member: Arc<Member>) {
     }
 }
 
+/// Runs `defrag` once for each compaction while the disk is nearly full. Otherwise the older
+/// snapshot and the files with little garbage would keep the space, because no write follows.
+pub(crate) async fn defrag_full_disk(member: Arc<Member>) {
+    let mut erased = 0;
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let compacted = member.store.compacted_revision();
+        if compacted > erased && !member.raft.metrics().has_disk_room() {
+            tracing::info!(compacted, "the disk is nearly full, so defrag frees compacted values");
+            erase_deleted_values(Arc::clone(&member)).await;
+            erased = compacted;
+        }
+    }
+}
+
 /// The work of `defrag`. It waits for a quorum, because a member that is behind would keep the
 /// values of a compaction that it has not applied.
 pub(crate) async fn erase_deleted_values(member: Arc<Member>) {

@@ -4,6 +4,7 @@ use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_tests::{Client, Cluster, Settings, VolatileDisk, eventually};
 
+use crate::incremental_snapshots::metric;
 use crate::kv::{delete, put};
 use crate::users::lock;
 
@@ -62,6 +63,31 @@ async fn with_full_disks_root_logs_in_reads_saves_and_frees_space() {
     }
     until_refused("the reserve is used up", async || root.delete_range(delete("k")).await).await;
     logs_in_reads_and_saves(&client).await;
+}
+
+/// The deleted value is a small part of the snapshot, and of its file.
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_full_disk_a_compaction_frees_even_one_value_from_its_file() {
+    let Some(disk) = VolatileDisk::mount() else { return };
+    let (disks, flags) = (vec![disk.path().to_owned()], vec!["--incremental-snapshots".to_owned()]);
+    let cluster =
+        Cluster::start(Settings { members: 1, disks, flags, ..Settings::default() }).await;
+    let client = cluster.client(0);
+    cluster.log(0).wait_for(0, "snapshots are incremental").await;
+    for key in 0..10 {
+        client.write(&key.to_string(), &key.to_string().repeat(10_000)).await.unwrap();
+    }
+    disk.set_free_bytes(100 << 20);
+    until_refused("the disk is full", async || client.put(put("k", "v")).await).await;
+    let files_take = async |bytes: std::ops::Range<usize>| {
+        let now = metric(&cluster, 0, "raft_snapshot_blob_file_bytes ").await;
+        if bytes.contains(&now) { Ok(()) } else { Err(now) }
+    };
+    cluster.log(0).wait_for(0, "snapshot taken").await;
+    eventually("the files have all values", || files_take(100_000..110_000)).await;
+    let revision = client.delete_range(delete("3")).await.unwrap().header.unwrap().revision;
+    client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    eventually("the files shrink", || files_take(90_000..100_000)).await;
 }
 
 /// The follower still receives from its leader, but never applies the entry that turns
