@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_kv::{SharedStore, ValueError, Values};
-use raft_runtime::application::{BlobId, BlobStore};
+use raft_runtime::application::BlobStore;
 use raft_runtime::{SnapshotError, SnapshotSource};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -253,11 +253,11 @@ pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
 }
 
 /// Returns the number of blobs that are still damaged, and the errors for the log. `seen` has the
-/// blobs that the log has named.
+/// versions that the log has named.
 fn repair(
     store: &SharedStore,
     values: &Values,
-    seen: &mut BTreeSet<(i64, BlobId)>,
+    seen: &mut BTreeSet<(i64, Vec<u8>)>,
 ) -> (u64, Vec<ValueError>) {
     let (damaged, mut left, mut named) = (store.review_values(), 0, Vec::new());
     for blobs in damaged.chunks(REPAIRED_AT_ONCE) {
@@ -266,7 +266,8 @@ fn repair(
             return (damaged.len() as u64, named);
         }
         for (blob, error) in values.repair(blobs) {
-            let is_new = named.len() < NAMED_MAX && seen.insert((blob.revision(), blob.id()));
+            let is_new =
+                named.len() < NAMED_MAX && seen.insert((blob.revision(), blob.key().to_vec()));
             named.extend((is_new || left < REPEATED_MAX).then_some(error));
             left += 1;
         }
@@ -279,7 +280,8 @@ fn repair(
 
 #[cfg(test)]
 mod tests {
-    use raft_kv::{Command, PutRequest};
+    use raft_kv::{Command, PutRequest, RequestOp, TxnRequest};
+    use raft_runtime::application::BlobId;
     use raft_runtime::{EntryId, StateMachine as _};
 
     use super::*;
@@ -339,11 +341,11 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn each_lost_value_is_named_once_and_the_first_ones_again() {
         let mut machine = machine(0, u64::MAX);
-        for number in 0..30_u8 {
-            let (key, value) = (&[number], &[number; 2000]);
-            let put = Command::Put(PutRequest { key, value, ..PutRequest::default() });
-            machine.apply(EntryId::ZERO, &put.encode()).unwrap();
-        }
+        // The keys share their revision and their blob.
+        let (keys, value) = (Vec::from_iter(0..30), &[7; 2000]);
+        let put = |key| RequestOp::Put(PutRequest { key, value, ..PutRequest::default() });
+        let txn = TxnRequest { success: keys.chunks(1).map(put).collect(), ..Default::default() };
+        machine.apply(EntryId::ZERO, &Command::Txn(txn).encode()).unwrap();
         let (values, mut seen) = (machine.store.values().unwrap(), BTreeSet::new());
         while values.write().is_err() {}
         for expected in [30, REPEATED_MAX] {
