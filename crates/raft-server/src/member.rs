@@ -11,6 +11,7 @@ mod cluster_flag;
 pub(crate) mod corruption_check;
 pub(crate) mod discovery;
 pub(crate) mod downgrade;
+pub(crate) mod fitness;
 #[cfg(test)]
 mod fixtures;
 pub(crate) mod freshness;
@@ -101,6 +102,7 @@ pub struct Member {
     pub(crate) handover: Handover,
     /// The alarm about data that differs from that of the other members.
     pub(crate) corrupt: Marker,
+    pub(crate) fitness: fitness::Fitness,
     /// Whether this member may answer from its own store.
     pub(crate) catch_up: CatchUp,
     /// Whether this cluster is the destination of a mirror.

@@ -37,6 +37,7 @@ use crate::member::backups::peers::Peers;
 use crate::member::backups::{self, Backups, back_up, look_before_founding};
 use crate::member::clones::store_name;
 use crate::member::corruption_check::compare_data;
+use crate::member::fitness::{Fitness, Reason, lead_only_while_applying};
 use crate::member::freshness::{CatchUp, follow_cluster};
 use crate::member::incremental_snapshots;
 use crate::member::join::MemberIdentity;
@@ -218,7 +219,7 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(incremental_snapshots::follow(Arc::clone(member)));
     if let Some(stored) = member.store.values() {
         background.spawn(values::write(Arc::clone(member), Arc::clone(stored)));
-        background.spawn(values::lead_only_with_values(Arc::clone(member), Arc::clone(stored)));
+        background.spawn(lead_only_while_applying(Arc::clone(member)));
         background.spawn(incremental_snapshots::defrag_full_disk(Arc::clone(member)));
         background.spawn(values::mend(Arc::clone(member), Arc::clone(stored)));
     }
@@ -360,7 +361,8 @@ fn start_node(
     let (raft_cluster, backups) = (identity.cluster, Arc::new(Semaphore::new(BACKUPS_MAX)));
     metrics.count_after(raft.commit_index());
     let corrupt = Marker::read(&config.data_dir, marker::CORRUPT);
-    raft.avoid_leading(corrupt.is_set());
+    let fitness = Fitness::default();
+    fitness.set(&raft, Reason::Corrupt, corrupt.is_set());
     let catch_up = CatchUp::new(Marker::read(&config.data_dir, marker::CAUGHT_UP));
     let log = Proposer { raft: raft.clone(), metrics: Arc::clone(&metrics) };
     let users = Users {
@@ -387,6 +389,7 @@ fn start_node(
         turns: Turns::of_member(),
         handover,
         corrupt,
+        fitness,
         catch_up,
         mirror,
         renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),

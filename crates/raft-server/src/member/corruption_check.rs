@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::auth::TOKEN;
 use crate::member::Member;
+use crate::member::fitness::Reason;
 use crate::member::peer_client::connect;
 use crate::store::protobuf::unanswered;
 use crate::store::turns::Work;
@@ -34,7 +35,7 @@ pub(crate) const HASH_OF_IDS: &str = "raftd-hash-of-ids";
 impl Member {
     /// Raises or disarms the alarm of this member.
     pub(crate) async fn set_corrupt(&self, is_corrupt: bool) {
-        self.raft.avoid_leading(is_corrupt);
+        self.fitness.set(&self.raft, Reason::Corrupt, is_corrupt);
         self.corrupt.set(is_corrupt).await;
     }
 }

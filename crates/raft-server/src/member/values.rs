@@ -161,24 +161,6 @@ pub(crate) async fn write(member: Arc<Member>, values: Arc<Values>) {
     }
 }
 
-/// Passes the leadership on while a command waits for a file. A leader that applies nothing ends no
-/// lease, so the locks of dead clients would stay held on all members.
-pub(crate) async fn lead_only_with_values(member: Arc<Member>, values: Arc<Values>) {
-    let (raft, mut before) = (&member.raft, None);
-    loop {
-        sleep(2 * member.config.election_timeout).await;
-        let stuck_at = values.blocks_apply().then(|| raft.applied_index());
-        let is_stuck = std::mem::replace(&mut before, stuck_at) == stuck_at && stuck_at.is_some();
-        if is_stuck && raft.leader() == Some(raft.id()) {
-            let error = raft.transfer_leadership(None).await.err().map(|it| it.to_string());
-            tracing::warn!(
-                error,
-                "a command waits for a value, so another member should lead; check the disk"
-            );
-        }
-    }
-}
-
 /// Lets the next sweep free the values that were compacted since the last call.
 pub(super) async fn release_compacted(member: &Member) {
     let (store, compacted) = (member.store.clone(), member.store.compacted_revision());

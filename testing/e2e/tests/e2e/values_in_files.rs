@@ -32,7 +32,11 @@ fn flags(cache_bytes: usize) -> Vec<String> {
 
 /// A cluster with all keys. Only its first member has them in files.
 async fn filled(members: usize, cache_bytes: usize) -> Cluster {
-    let mut cluster = Cluster::prepare(Settings { members, ..Settings::default() });
+    fill(Settings { members, ..Settings::default() }, cache_bytes).await
+}
+
+async fn fill(settings: Settings, cache_bytes: usize) -> Cluster {
+    let (members, mut cluster) = (settings.members, Cluster::prepare(settings));
     cluster.set_flags(0, &flags(cache_bytes));
     for member in 1..members {
         cluster.set_flags(member, &[format!("{FLAG}=false")]);
@@ -212,20 +216,46 @@ async fn a_file_that_hangs_stalls_only_its_readers_and_no_progress_overtakes_the
     assert!(first.kv.unwrap().mod_revision == revision && first.prev_kv.unwrap().value == value(5));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_command_waits_for_a_file_lets_another_member_end_the_leases() {
-    let cluster = filled(3, 0).await;
+/// Two members that prefer the first as their leader. That leads, and its file of a value hangs.
+async fn led_with_a_file_that_hangs() -> Cluster {
+    let flags = vec!["--preferred-leaders=n1".to_owned()];
+    let cluster = fill(Settings { members: 2, flags, ..Settings::default() }, 0).await;
     let request = pb::MoveLeaderRequest { target_id: cluster.member_id(0) };
     let lead = || async { cluster.client(cluster.leader().await).move_leader(request).await };
     eventually("the transfer", lead).await;
     hang(&cluster, 5);
+    cluster
+}
+
+/// Grants a lease, waits for its end, and returns how many terms have begun meanwhile.
+async fn terms_of_a_lease(client: &Client, ttl: i64) -> u64 {
+    let grant = || client.lease_grant(pb::LeaseGrantRequest { ttl, id: 0 });
+    let granted = eventually("a lease", grant).await;
+    let request = pb::LeaseTimeToLiveRequest { id: granted.id, keys: false };
+    let gone = async || client.lease_time_to_live(request).await.ok().filter(|it| it.ttl < 0);
+    let gone = eventually("its end", async || gone().await.ok_or("it lives")).await;
+    gone.header.unwrap().raft_term - granted.header.unwrap().raft_term
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preferred_leader_whose_command_waits_for_a_file_leaves_the_leases_to_another_member() {
+    let cluster = led_with_a_file_that_hangs().await;
     let client = cluster.client(1);
     eventually("a write", || client.txn(guarded(5, CompareResult::Greater, value(5)))).await;
-    let grant = || client.lease_grant(pb::LeaseGrantRequest { ttl: 1, id: 0 });
-    let request =
-        pb::LeaseTimeToLiveRequest { id: eventually("a lease", grant).await.id, keys: false };
-    let ttl = async || client.lease_time_to_live(request).await.map_or(0, |it| it.ttl);
-    eventually("its end", async || (ttl().await < 0).then_some(()).ok_or("it lives")).await;
+    terms_of_a_lease(&client, 1).await;
+    assert_eq!(terms_of_a_lease(&client, 8).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_waits_to_write_values_leaves_the_leases_to_another_member() {
+    let cluster = led_with_a_file_that_hangs().await;
+    // The writer reads the old copy of the first value, and the others fill the memory.
+    let large = (0..70).map(|number| format!("{number:1000}").repeat(1500));
+    let client = cluster.client(1);
+    for value in [value(5)].into_iter().chain(large) {
+        eventually("a write", || client.write("again", &value)).await;
+    }
+    terms_of_a_lease(&client, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
