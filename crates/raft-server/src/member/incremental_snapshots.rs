@@ -17,6 +17,7 @@ use crate::member::cluster_flag::ClusterFlag;
 use crate::member::values::{PAUSE_FACTOR, release, release_compacted};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const DEFRAG_RETRY: Duration = Duration::from_secs(10);
 const LONG_DEFRAG: Duration = Duration::from_secs(30);
 
 fn see(member: &Member) -> Seen {
@@ -81,19 +82,22 @@ pub(crate) async fn defrag_full_disk(member: Arc<Member>) {
         let compacted = member.store.compacted_revision();
         if compacted > erased && !member.raft.metrics().has_disk_room() {
             tracing::info!(compacted, "the disk is nearly full, so defrag frees compacted values");
-            erase_deleted_values(Arc::clone(&member)).await;
-            erased = compacted;
+            if erase_deleted_values(Arc::clone(&member)).await {
+                erased = compacted;
+            } else {
+                sleep(DEFRAG_RETRY).await;
+            }
         }
     }
 }
 
 /// The work of `defrag`. It waits for a quorum, because a member that is behind would keep the
-/// values of a compaction that it has not applied.
-pub(crate) async fn erase_deleted_values(member: Arc<Member>) {
+/// values of a compaction that it has not applied. Returns whether all are erased.
+pub(crate) async fn erase_deleted_values(member: Arc<Member>) -> bool {
     let (raft, mut has_warned) = (&member.raft, false);
     while let Err(error) = raft.barrier(Consistency::Linearizable).await {
         if error == ReadError::Stopped {
-            return;
+            return false;
         }
         if !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(%error, "defrag waits until this member has caught up with a quorum");
@@ -112,8 +116,9 @@ pub(crate) async fn erase_deleted_values(member: Arc<Member>) {
         };
         break purged;
     };
-    match purged {
+    match &purged {
         Ok(()) => tracing::info!("the deleted blobs are erased"),
         Err(error) => tracing::warn!(%error, "defrag has not erased everything; repeat it"),
     }
+    purged.is_ok()
 }

@@ -65,10 +65,9 @@ async fn with_full_disks_root_logs_in_reads_saves_and_frees_space() {
     logs_in_reads_and_saves(&client).await;
 }
 
-/// The deleted value is a small part of the snapshot, and of its file.
-#[tokio::test(flavor = "multi_thread")]
-async fn on_a_full_disk_a_compaction_frees_even_one_value_from_its_file() {
-    let Some(disk) = VolatileDisk::mount() else { return };
+/// One member with ten values in one file.
+async fn with_a_file_of_values() -> Option<(VolatileDisk, Cluster)> {
+    let disk = VolatileDisk::mount()?;
     let (disks, flags) = (vec![disk.path().to_owned()], vec!["--incremental-snapshots".to_owned()]);
     let cluster =
         Cluster::start(Settings { members: 1, disks, flags, ..Settings::default() }).await;
@@ -77,17 +76,44 @@ async fn on_a_full_disk_a_compaction_frees_even_one_value_from_its_file() {
     for key in 0..10 {
         client.write(&key.to_string(), &key.to_string().repeat(10_000)).await.unwrap();
     }
-    disk.set_free_bytes(100 << 20);
-    until_refused("the disk is full", async || client.put(put("k", "v")).await).await;
-    let files_take = async |bytes: std::ops::Range<usize>| {
-        let now = metric(&cluster, 0, "raft_snapshot_blob_file_bytes ").await;
-        if bytes.contains(&now) { Ok(()) } else { Err(now) }
-    };
-    cluster.log(0).wait_for(0, "snapshot taken").await;
-    eventually("the files have all values", || files_take(100_000..110_000)).await;
+    client.defragment(pb::DefragmentRequest {}).await.unwrap();
+    cluster.log(0).wait_for(0, "blobs are erased").await;
+    Some((disk, cluster))
+}
+
+async fn compact_one_value(client: &Client) {
     let revision = client.delete_range(delete("3")).await.unwrap().header.unwrap().revision;
     client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
-    eventually("the files shrink", || files_take(90_000..100_000)).await;
+}
+
+async fn until_nine_values_are_left(cluster: &Cluster) {
+    eventually("the files shrink", async || {
+        let bytes = metric(cluster, 0, "raft_snapshot_blob_file_bytes ").await;
+        if (90_000..100_000).contains(&bytes) { Ok(()) } else { Err(bytes) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_full_disk_a_compaction_frees_even_one_value_from_its_file() {
+    let Some((disk, cluster)) = with_a_file_of_values().await else { return };
+    let client = cluster.client(0);
+    disk.set_free_bytes(100 << 20);
+    until_refused("the disk is full", async || client.put(put("k", "v")).await).await;
+    compact_one_value(&client).await;
+    until_nine_values_are_left(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_frees_compacted_values_once_it_has_room_to_copy_their_file() {
+    let Some((disk, cluster)) = with_a_file_of_values().await else { return };
+    compact_one_value(&cluster.client(0)).await;
+    disk.set_free_bytes(50_000);
+    // A member looks at its disk when it writes.
+    until_refused("the disk is full", async || cluster.client(0).put(put("k", "v")).await).await;
+    cluster.log(0).wait_for(0, "has not erased everything").await;
+    disk.set_free_bytes(100 << 20);
+    until_nine_values_are_left(&cluster).await;
 }
 
 /// The follower still receives from its leader, but never applies the entry that turns
