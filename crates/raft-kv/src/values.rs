@@ -19,7 +19,7 @@ mod unwritten;
 
 use core::fmt;
 use core::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 
 use bytes::Bytes;
@@ -46,6 +46,7 @@ pub struct Values {
     pub(crate) reviewing: Mutex<()>,
     peers: OnceLock<Box<Peers>>,
     counts: [AtomicU64; 6],
+    blocks_apply: AtomicBool,
 }
 
 /// Asks other nodes for blobs, and returns what they have in the same order. The flag is set if the
@@ -167,6 +168,7 @@ impl Values {
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
         let cache = Cache::with_options(options, Allocated, hasher, lifecycle);
         let (unwritten, unwritten_bytes, writing, reviewing, peers, counts) = Default::default();
+        let blocks_apply = AtomicBool::new(false);
         let due_bytes = BATCH_BYTES.min(cache.capacity() / 8);
         Self {
             files,
@@ -178,6 +180,7 @@ impl Values {
             reviewing,
             peers,
             counts,
+            blocks_apply,
         }
     }
 
@@ -213,6 +216,11 @@ impl Values {
             written_bytes,
             needed,
         }
+    }
+
+    /// Whether a command waits for a file or a peer, and all later ones with it.
+    pub fn blocks_apply(&self) -> bool {
+        self.blocks_apply.load(Relaxed)
     }
 
     /// Whether the host should call [`write`](Self::write).
@@ -326,10 +334,13 @@ impl Values {
     /// Reads a blob that is not in memory.
     fn load(&self, blob: &StoredBlob, purpose: Purpose) -> Result<Bytes, ValueError> {
         let (id, is_vital) = (blob.id(), purpose == Purpose::Apply);
+        self.blocks_apply.fetch_or(is_vital, Relaxed);
         let bytes = self.read_file(id).or_else(|cause| {
             let copies = self.fetch(core::slice::from_ref(blob), is_vital);
             copies.into_iter().next().flatten().ok_or_else(|| ValueError::new(blob, &cause))
-        })?;
+        });
+        self.blocks_apply.fetch_and(!is_vital, Relaxed);
+        let bytes = bytes?;
         let is_cached = match purpose {
             Purpose::Get | Purpose::Apply => true,
             // The parts of the cache do not fill at the same pace.

@@ -219,7 +219,7 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(incremental_snapshots::follow(Arc::clone(member)));
     if let Some(stored) = member.store.values() {
         background.spawn(values::write(Arc::clone(member), Arc::clone(stored)));
-        background.spawn(lead_only_while_applying(Arc::clone(member)));
+        background.spawn(lead_only_while_applying(Arc::clone(member), Arc::clone(stored)));
         background.spawn(incremental_snapshots::defrag_full_disk(Arc::clone(member)));
         background.spawn(values::mend(Arc::clone(member), Arc::clone(stored)));
     }
