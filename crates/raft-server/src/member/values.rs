@@ -324,7 +324,7 @@ mod tests {
     async fn each_lost_value_is_named_once_and_the_first_ones_again() {
         let mut machine = machine(0, u64::MAX);
         // The keys share their revision and their blob.
-        let (keys, value) = (Vec::from_iter(0..30), &[7; 2000]);
+        let (keys, value) = ((0..30).collect::<Vec<u8>>(), &[7; 2000]);
         let put = |key| RequestOp::Put(PutRequest { key, value, ..PutRequest::default() });
         let txn = TxnRequest { success: keys.chunks(1).map(put).collect(), ..Default::default() };
         machine.apply(EntryId::ZERO, &Command::Txn(txn).encode()).unwrap();
