@@ -573,14 +573,22 @@ async fn until_compared(cluster: &Cluster) {
     until(cluster, "etcd_mvcc_hash_rev_duration_seconds_count ", |count| count >= 4).await;
 }
 
+/// One member whose cache leaves so many bytes to the index, which gets two thirds of the rest.
 #[cfg(target_os = "linux")]
-#[tokio::test(flavor = "multi_thread")]
-async fn an_index_that_would_not_fit_refuses_writes_until_keys_are_deleted() {
+async fn with_index_limit(bytes: usize, more: &[&str]) -> Cluster {
     let mut cluster = filled(1, 0).await;
     let memory = metric(&cluster, 0, "raftd_index_max_bytes ").await / 2 * 3;
     cluster.kill(0).await;
-    cluster.set_flags(0, &flags(memory - 30_000));
+    let more = more.iter().map(ToString::to_string).collect();
+    cluster.set_flags(0, &[flags(memory - bytes / 2 * 3), more].concat());
     cluster.restart(0).await;
+    cluster
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn an_index_that_would_not_fit_refuses_writes_until_keys_are_deleted() {
+    let cluster = with_index_limit(20_000, &[]).await;
     let (client, small) = (cluster.client(0), value(0));
     let mut written = 0;
     let error = loop {
@@ -607,12 +615,7 @@ async fn an_index_that_would_not_fit_refuses_writes_until_keys_are_deleted() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn small_history_beside_large_values_is_compacted_before_the_index_is_full() {
-    let mut cluster = filled(1, 0).await;
-    let memory = metric(&cluster, 0, "raftd_index_max_bytes ").await / 2 * 3;
-    cluster.kill(0).await;
-    let mode = "--auto-compaction-mode=quota".to_owned();
-    cluster.set_flags(0, &[flags(memory - 30_000), vec![mode]].concat());
-    cluster.restart(0).await;
+    let cluster = with_index_limit(20_000, &["--auto-compaction-mode=quota"]).await;
     while metric(&cluster, 0, "raftd_index_bytes ").await < 17_000 {
         cluster.client(0).write("small", &value(0)).await.unwrap();
     }
@@ -622,13 +625,11 @@ async fn small_history_beside_large_values_is_compacted_before_the_index_is_full
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn history_is_compacted_for_the_quota_although_keys_fill_more_of_the_index() {
-    let mut cluster = filled(1, 0).await;
-    let memory = metric(&cluster, 0, "raftd_index_max_bytes ").await / 2 * 3;
-    cluster.kill(0).await;
-    let more =
-        ["--auto-compaction-mode=quota", "--quota-backend-bytes=10000000"].map(str::to_owned);
-    cluster.set_flags(0, &[flags(memory - 600_000), more.to_vec()].concat());
-    cluster.restart(0).await;
+    let cluster = with_index_limit(
+        400_000,
+        &["--auto-compaction-mode=quota", "--quota-backend-bytes=10000000"],
+    )
+    .await;
     let client = cluster.client(0);
     while let bytes @ ..370_000 = metric(&cluster, 0, "raftd_index_bytes ").await {
         client.write(&format!("{bytes:8000}"), "").await.unwrap();
