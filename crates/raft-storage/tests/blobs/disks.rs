@@ -142,6 +142,20 @@ fn a_sweep_frees_a_file_at_once_if_the_disk_has_no_room_for_four() {
     }
 }
 
+#[test]
+fn a_file_whose_copy_does_not_fit_keeps_no_other_file_from_being_freed() {
+    let node = Node::default();
+    record(&watched(node.clone(), 1 << 20).1, 2, &numbers(0..40)).unwrap();
+    let (disk, manager) = watched(node, FILE_BYTES);
+    record(&manager, 3, &numbers(0..44)).unwrap();
+    disk.calls().free_bytes = Some(4 * STORED_BYTES);
+    manager.purge_blobs(GROUP);
+    record(&manager, 4, &[numbers(0..8), numbers(40..42)].concat()).unwrap();
+    let error = manager.remove_some_old(GROUP).unwrap_err();
+    assert!(error.to_string().contains("no space to copy"), "{error}");
+    assert_eq!(disk.0.stored_values(), 40 + 2);
+}
+
 #[cfg(unix)]
 #[test]
 fn a_file_that_cannot_be_removed_is_tried_again_unless_it_is_gone() {

@@ -200,7 +200,10 @@ impl Blobs {
         }
         // A tight disk gets each copy in a file of its own, which would join nothing.
         let full_bytes = if self.is_tight() { 0 } else { self.file_bytes() };
-        let has_more = self.copy(group, &to_copy(alive, full_bytes, purge.is_some()))?;
+        let (mut chosen, free) = (to_copy(alive, full_bytes, purge.is_some()), self.free_bytes());
+        // Copies that do not fit come last, because the others make room for them.
+        chosen.sort_by_key(|usage| (usage.live >= free).then_some(usage.live));
+        let has_more = self.copy(group, &chosen)?;
         if ends_purge && !has_more {
             if has_suspects {
                 let text = "a file with a damaged blob cannot be copied; write an entry, so that \
