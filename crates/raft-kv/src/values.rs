@@ -45,7 +45,7 @@ pub struct Values {
     /// Held during a review, which would put the blobs of its older state under a newer hold.
     pub(crate) reviewing: Mutex<()>,
     peers: OnceLock<Box<Peers>>,
-    counts: [AtomicU64; 6],
+    counts: [AtomicU64; 7],
     blocks_apply: AtomicBool,
 }
 
@@ -85,6 +85,8 @@ pub struct ValueStats {
     pub written_bytes: u64,
     /// Blobs that commands have needed, and would need again in a replay of the log.
     pub needed: u64,
+    /// Blobs that loaded snapshots have named, and of which there was no intact copy.
+    pub lacked: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -95,6 +97,7 @@ enum Count {
     Repairs,
     WrittenBytes,
     Needed,
+    Lacked,
 }
 
 /// The values of a state, which stay readable while this exists.
@@ -203,7 +206,7 @@ impl Values {
 
     /// Sizes and counts.
     pub fn stats(&self) -> ValueStats {
-        let [hits, reads, failed_reads, repairs, written_bytes, needed] =
+        let [hits, reads, failed_reads, repairs, written_bytes, needed, lacked] =
             self.counts.each_ref().map(|count| count.load(Relaxed));
         let (cached_bytes, unwritten_bytes) = (self.cache.weight(), self.unwritten_bytes());
         ValueStats {
@@ -215,6 +218,7 @@ impl Values {
             repairs,
             written_bytes,
             needed,
+            lacked,
         }
     }
 
@@ -382,6 +386,17 @@ impl Values {
     pub(crate) fn keep(&self, ids: &[BlobId]) -> Vec<usize> {
         self.unwritten_mut().keep(ids);
         self.files.keep(ids)
+    }
+
+    /// Whether a blob has no intact copy, and does not wait for its file either.
+    pub(crate) fn lacks(&self, id: BlobId) -> bool {
+        // A write may end between the two questions, so their order matters.
+        self.unwritten(id).is_none() && !self.files.keep(&[id]).is_empty()
+    }
+
+    /// Counts a blob of a loaded snapshot if it has no copy.
+    pub(crate) fn count_if_lacking(&self, id: BlobId) {
+        self.count(Count::Lacked, self.lacks(id).into());
     }
 
     /// Whether no command of the next batch has to [`make_room`](Self::make_room).

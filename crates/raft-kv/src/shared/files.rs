@@ -44,8 +44,7 @@ impl SharedStore {
         let (held, frozen) = (values.hold(), self.read().mvcc().clone());
         let mut lacking = Vec::new();
         frozen.keep_blobs(values, |version, id| {
-            // A write may end between the two questions.
-            if values.unwritten(id).is_none() && !values.files().keep(&[id]).is_empty() {
+            if values.lacks(id) {
                 lacking.push(
                     StoredValue { version: version.clone(), held: Arc::clone(&held) }.blob(id),
                 );

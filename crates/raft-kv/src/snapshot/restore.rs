@@ -49,7 +49,7 @@ pub(crate) fn restore(
     mvcc.reclaim(usize::MAX);
     if let Some(values) = values {
         // The snapshot keeps the blobs only while it is read. A review finds the missing ones.
-        mvcc.keep_blobs(&values, |_, _| ());
+        mvcc.keep_blobs(&values, |_, id| values.count_if_lacking(id));
     }
     if mvcc.attached().any(|(key, lease)| !leases.attach(lease, key)) {
         return Err(stream.malformed("a key is attached to a lease that does not exist"));

@@ -32,6 +32,7 @@ fn see(member: &Member) -> Seen {
         file_bytes: stats.blob_file_bytes,
         damaged: stats.damaged + values.map_or(0, |it| it.files().failures()),
         needed: values.map_or(0, |it| it.stats().needed),
+        mended: member.value_files.mended.load(Ordering::Relaxed),
         covered: stats.newest.map_or(0, |it| it.last_included.index.get()),
         applied: member.raft.applied_index().get(),
     }

@@ -84,6 +84,9 @@ pub(crate) struct ValueFiles {
     reviewed: AtomicI64,
     /// The blobs that have no good copy here, as of the last attempt to repair them.
     pub(crate) damaged: AtomicU64,
+    /// How often the last damage has gone. The newest snapshot may still name a lost value then,
+    /// which the store has compacted since.
+    pub(super) mended: AtomicU64,
     /// Why the last write has failed.
     write_error: Mutex<Option<String>>,
 }
@@ -185,7 +188,7 @@ pub(super) async fn release(store: SharedStore) {
 pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
     // Files may have been lost while the member was down.
     let (mut scrub_at, mut repair_at) = (Instant::now() + SCRUB_PAUSE, Some(Instant::now()));
-    let (mut known, mut repaired, mut logged_at) = (0, 0, None);
+    let (mut known, mut repaired, mut logged_at, mut lacked) = (0, 0, None, 0);
     let seen = Arc::new(Mutex::new(BTreeSet::new()));
     loop {
         let own = Arc::clone(&values);
@@ -209,9 +212,12 @@ pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
         }
         if repair_at.is_some_and(|at| Instant::now() >= at) {
             let (began, store, own) = (Instant::now(), member.store.clone(), Arc::clone(&values));
-            let seen = Arc::clone(&seen);
+            let (seen, lacked_now) = (Arc::clone(&seen), values.stats().lacked);
             let (count, named) = on_thread(move || repair(&store, &own, &mut seen.lock())).await;
             let before = member.value_files.damaged.swap(count, Ordering::Relaxed);
+            let has_lacked = std::mem::replace(&mut lacked, lacked_now) != lacked_now;
+            let is_mended = count == 0 && (before > 0 || has_lacked);
+            member.value_files.mended.fetch_add(is_mended.into(), Ordering::Relaxed);
             let is_news = before != count || named.len() > REPEATED_MAX;
             if is_news || logged_at.is_none_or(|at: Instant| at.elapsed() > LOG_INTERVAL) {
                 logged_at = Some(Instant::now());

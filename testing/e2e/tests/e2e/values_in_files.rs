@@ -456,6 +456,38 @@ async fn a_start_without_the_flag_names_it_as_the_remedy_for_a_damaged_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_names_a_lost_value_is_replaced_once_that_is_compacted() {
+    for is_in_the_log in [true, false] {
+        let mut cluster = filled(1, 0).await;
+        let forget = async |client: Client| {
+            let all = pb::DeleteRangeRequest {
+                key: "k".into(),
+                range_end: "l".into(),
+                ..Default::default()
+            };
+            let deleted = eventually("a deletion", || client.delete_range(all.clone())).await;
+            let revision = deleted.header.unwrap().revision;
+            client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+        };
+        if is_in_the_log {
+            forget(cluster.client(0)).await;
+        }
+        cluster.kill(0).await;
+        fs::remove_file(place_of(&cluster, 7).0).unwrap();
+        cluster.restart(0).await;
+        if !is_in_the_log {
+            until(&cluster, "raftd_value_damaged ", |count| count > 0).await;
+            forget(cluster.client(0)).await;
+        }
+        until(&cluster, BUILT, |count| count > 0).await;
+        assert!(cluster.stop(0).await.success());
+        cluster.set_flags(0, &[format!("{FLAG}=false")]);
+        cluster.restart(0).await;
+        eventually("a write", async || cluster.client(0).write("k", "v").await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_campaign_does_not_need_the_value_of_the_leader() {
     let cluster = filled(1, 0).await;
     let client = cluster.client(0);

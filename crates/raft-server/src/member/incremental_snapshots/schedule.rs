@@ -31,6 +31,8 @@ pub(super) struct Seen {
     /// How often a command has needed a stored value. Until a snapshot covers the command, a start
     /// fails without that value, which no repair looks for once it is compacted.
     pub(super) needed: u64,
+    /// How often the last damaged value was repaired or compacted.
+    pub(super) mended: u64,
     /// The last entry of the newest snapshot; zero without one.
     pub(super) covered: u64,
     pub(super) applied: u64,
@@ -55,6 +57,7 @@ pub(super) struct Schedule {
     /// The damage that no snapshot has to mend.
     damaged: u64,
     needed: u64,
+    mended: u64,
     /// The last entry of the newest snapshot, and the size of the store when that was first seen.
     newest: (u64, u64),
     not_before: Duration,
@@ -99,17 +102,17 @@ impl Schedule {
         } else {
             seen.file_bytes > 0
         };
+        let is_unsafe =
+            seen.damaged > self.damaged || seen.needed > self.needed || seen.mended > self.mended;
         // A member that catches up needs the files that it has fetched.
-        (is_worth_it || seen.damaged > self.damaged || seen.needed > self.needed)
-            && now >= self.not_before
-            && !seen.is_catching_up
+        (is_worth_it || is_unsafe) && now >= self.not_before && !seen.is_catching_up
     }
 
     /// Notes the end of a snapshot that was due when the member was as `seen`.
     pub(super) fn note_attempt(&mut self, now: Duration, seen: Seen, is_taken: bool) {
         self.not_before = now + PAUSE;
         if is_taken {
-            (self.damaged, self.needed) = (seen.damaged, seen.needed);
+            (self.damaged, self.needed, self.mended) = (seen.damaged, seen.needed, seen.mended);
         }
     }
 }
@@ -189,6 +192,15 @@ mod tests {
         assert_eq!([PAUSE, 2 * PAUSE].map(|now| schedule.is_due(now, new)), [false, true]);
         schedule.note_attempt(2 * PAUSE, new, true);
         assert!(!schedule.is_due(9 * PAUSE, new));
+    }
+
+    #[test]
+    fn the_end_of_damage_asks_for_one_snapshot_even_at_a_start() {
+        let mended = Seen { mended: 1, ..seen(9, 9) };
+        let mut schedule = Schedule::new(mended);
+        assert!(schedule.is_due(START, mended));
+        schedule.note_attempt(START, mended, true);
+        assert!(!schedule.is_due(9 * PAUSE, mended));
     }
 
     #[test]
