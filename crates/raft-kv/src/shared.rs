@@ -95,6 +95,9 @@ struct Shared {
     /// The bytes that the store has ever allocated, with those of the stores that it replaced.
     allocated: AtomicU64,
     allocated_before: AtomicU64,
+    /// The present round, and the first one whose answers may go on.
+    round: AtomicU64,
+    recalled_before: AtomicU64,
 }
 
 impl SharedStore {

@@ -68,6 +68,7 @@ pub enum News {
 pub struct Mark {
     allocated: u64,
     bytes: u64,
+    round: u64,
 }
 
 /// The keys that a command may visit for its answer while other commands wait.
@@ -164,7 +165,24 @@ impl SharedStore {
 
     /// The present moment, read without the lock.
     pub fn mark(&self) -> Mark {
-        Mark { allocated: self.0.allocated.load(Ordering::Relaxed), bytes: self.bytes() }
+        let [allocated, round] =
+            [&self.0.allocated, &self.0.round].map(|it| it.load(Ordering::Relaxed));
+        Mark { allocated, bytes: self.bytes(), round }
+    }
+
+    /// Separates the moments so far from all later ones, and returns the round of the later ones.
+    pub fn begin_round(&self) -> u64 {
+        self.0.round.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Asks the readers from before a round to let go of what they have frozen.
+    pub fn recall_before(&self, round: u64) {
+        self.0.recalled_before.fetch_max(round, Ordering::Relaxed);
+    }
+
+    /// Whether the readers of a moment were asked to let go.
+    pub fn has_recalled(&self, then: Mark) -> bool {
+        then.round < self.0.recalled_before.load(Ordering::Relaxed)
     }
 
     /// The bytes that the store has both allocated and dropped since a moment. What was frozen

@@ -3,6 +3,8 @@
 
 mod schedule;
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,6 +20,7 @@ use crate::member::values::{PAUSE_FACTOR, release, release_compacted};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DEFRAG_RETRY: Duration = Duration::from_secs(10);
+const UNREAD_MAX: Duration = Duration::from_secs(10);
 const LONG_DEFRAG: Duration = Duration::from_secs(30);
 
 fn see(member: &Member) -> Seen {
@@ -106,7 +109,13 @@ pub(crate) async fn erase_deleted_values(member: Arc<Member>) -> bool {
         sleep(CHECK_INTERVAL).await;
     }
     release(member.store.clone()).await;
-    let mut purge = pin!(raft.purge_blobs());
+    let released = member.store.begin_round();
+    let mut purge = pin!(async {
+        tokio::select! {
+            purged = raft.purge_blobs() => purged,
+            never = end_responses_for_room(&member, released) => match never {},
+        }
+    });
     let purged = loop {
         let Ok(purged) = timeout(LONG_DEFRAG, &mut purge).await else {
             tracing::info!(
@@ -122,4 +131,16 @@ pub(crate) async fn erase_deleted_values(member: Arc<Member>) -> bool {
         Err(error) => tracing::warn!(%error, "defrag has not erased everything; repeat it"),
     }
     purged.is_ok()
+}
+
+/// Ends the responses from before a round once the disk is nearly full. They keep the files of
+/// compacted values, and without writes nothing else would overtake them.
+async fn end_responses_for_room(member: &Member, round: u64) -> Infallible {
+    sleep(UNREAD_MAX).await;
+    while member.raft.metrics().has_disk_room() {
+        sleep(CHECK_INTERVAL).await;
+    }
+    tracing::warn!("the disk is nearly full, so defrag ends the responses that are still unread");
+    member.store.recall_before(round);
+    pending().await
 }

@@ -2,7 +2,8 @@
 //!
 //! A long answer shares its keys and values with the store, and keeps them after the store has
 //! compacted them. It is *overtaken*, and ends, once the store has replaced [`REPLACED_BYTES_MAX`]
-//! since it began. That bounds all answers together, because they share what they keep.
+//! since it began. That bounds all answers together, because they share what they keep. It also
+//! ends when a nearly full disk needs the space of the values that it keeps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +16,18 @@ use tokio::time::sleep;
 
 /// Fails if an answer that began at `since` is overtaken.
 pub(crate) fn must_keep_up(store: &SharedStore, since: Mark) -> Result<(), Status> {
-    if store.replaced_since(since) <= REPLACED_BYTES_MAX { Ok(()) } else { Err(too_slow()) }
+    let is_overtaken = store.replaced_since(since) > REPLACED_BYTES_MAX;
+    if is_overtaken || store.has_recalled(since) { Err(too_slow()) } else { Ok(()) }
 }
 
 /// Waits until an answer that began at `since` is overtaken, and returns the error for its client.
 pub(crate) async fn overtaken(store: &SharedStore, since: Mark) -> Status {
-    replaces(store, since, 0).await;
-    too_slow()
+    loop {
+        sleep(POLL_INTERVAL).await;
+        if let Err(status) = must_keep_up(store, since) {
+            return status;
+        }
+    }
 }
 
 /// Waits until the store has replaced more than this many bytes, and more than an answer may keep.
@@ -37,8 +43,8 @@ pub(crate) async fn replaces(store: &SharedStore, since: Mark, bytes: u64) {
 /// After `Unavailable`, etcd's clients repeat a read and resume a watch, but repeat no write.
 fn too_slow() -> Status {
     Status::unavailable(format!(
-        "etcdserver: the store has replaced more than {} MiB while this response waited; read \
-         faster or ask for fewer keys",
+        "etcdserver: the store has replaced more than {} MiB while this response waited, or its \
+         disk is nearly full; read faster or ask for fewer keys",
         REPLACED_BYTES_MAX >> 20
     ))
 }
@@ -110,5 +116,14 @@ mod tests {
             assert_eq!(Arc::strong_count(&kept) > 1, is_kept);
             assert_eq!(answer.next().unwrap().is_ok(), is_kept);
         }
+    }
+
+    #[test]
+    fn a_recall_ends_only_the_answers_from_before_its_round() {
+        let store = SharedStore::new();
+        let (earlier, round, later) = (store.mark(), store.begin_round(), store.mark());
+        assert!(must_keep_up(&store, earlier).is_ok());
+        store.recall_before(round);
+        assert!(must_keep_up(&store, earlier).is_err() && must_keep_up(&store, later).is_ok());
     }
 }

@@ -2,6 +2,7 @@
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
+use raft_api::etcdserverpb::watch_request::RequestUnion;
 use raft_tests::{Client, Cluster, Settings, VolatileDisk, eventually};
 
 use crate::incremental_snapshots::metric;
@@ -113,6 +114,32 @@ async fn a_full_disk_frees_compacted_values_once_it_has_room_to_copy_their_file(
     until_refused("the disk is full", async || cluster.client(0).put(put("k", "v")).await).await;
     cluster.log(0).wait_for(0, "has not erased everything").await;
     disk.set_free_bytes(100 << 20);
+    until_nine_values_are_left(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() {
+    let Some((disk, cluster)) = with_a_file_of_values().await else { return };
+    let (client, suspended, mut watches) = (cluster.client(0), cluster.client(0), Vec::new());
+    client.write("long", &"v".repeat(1_200_000)).await.unwrap();
+    for _ in 0..20 {
+        watches.push(suspended.watch().await.unwrap());
+    }
+    let long =
+        pb::WatchCreateRequest { key: "long".into(), start_revision: 1, ..Default::default() };
+    for watch in &watches {
+        watch.send(RequestUnion::CreateRequest(long.clone()));
+    }
+    eventually("all watches exist", async || {
+        let count = metric(&cluster, 0, "etcd_debugging_mvcc_watcher_total ").await;
+        if count == watches.len() { Ok(()) } else { Err(count) }
+    })
+    .await;
+    disk.set_free_bytes(100 << 20);
+    until_refused("the disk is full", async || client.put(put("k", "v")).await).await;
+    client.delete_range(delete("long")).await.unwrap();
+    compact_one_value(&client).await;
+    cluster.log(0).wait_for(0, "defrag ends the responses").await;
     until_nine_values_are_left(&cluster).await;
 }
 
