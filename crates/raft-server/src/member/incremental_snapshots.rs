@@ -20,8 +20,11 @@ use crate::member::values::{PAUSE_FACTOR, release, release_compacted};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DEFRAG_RETRY: Duration = Duration::from_secs(10);
-const UNREAD_MAX: Duration = Duration::from_secs(10);
 const LONG_DEFRAG: Duration = Duration::from_secs(30);
+
+/// While a nearly full disk waits for `defrag`, responses get this long, for so many rounds.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(10);
+const ROUNDS: u32 = 3;
 
 fn see(member: &Member) -> Seen {
     let (stats, values) = (member.raft.metrics().snapshots(), member.store.values());
@@ -84,15 +87,42 @@ pub(crate) async fn defrag_full_disk(member: Arc<Member>) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let compacted = member.store.compacted_revision();
-        if compacted > erased && !member.raft.metrics().has_disk_room() {
-            tracing::info!(compacted, "the disk is nearly full, so defrag frees compacted values");
-            if erase_deleted_values(Arc::clone(&member)).await {
-                erased = compacted;
-            } else {
+        let is_needed = || {
+            member.store.compacted_revision() == compacted && !member.raft.metrics().has_disk_room()
+        };
+        if compacted <= erased || !is_needed() {
+            continue;
+        }
+        tracing::info!(compacted, "the disk is nearly full, so defrag frees compacted values");
+        let erase = async {
+            while is_needed() {
+                if erase_deleted_values(Arc::clone(&member)).await {
+                    return compacted;
+                }
                 sleep(DEFRAG_RETRY).await;
             }
+            erased
+        };
+        erased = tokio::select! {
+            erased = erase => erased,
+            never = end_long_responses(&member) => match never {},
+        };
+    }
+}
+
+/// Responses keep the files of compacted values, and without writes nothing overtakes them. A watch
+/// can take over old events after a round has begun, so one round is not enough. The rounds end,
+/// because an operator may need long reads from a disk that stays full.
+async fn end_long_responses(member: &Member) -> Infallible {
+    for _ in 0..ROUNDS {
+        let round = member.store.begin_round();
+        sleep(RESPONSE_TIME_MAX).await;
+        if !member.raft.metrics().has_disk_room() {
+            tracing::warn!("the disk is nearly full, so defrag ends the responses that take long");
+            member.store.recall_before(round);
         }
     }
+    pending().await
 }
 
 /// The work of `defrag`. It waits for a quorum, because a member that is behind would keep the
@@ -109,13 +139,7 @@ pub(crate) async fn erase_deleted_values(member: Arc<Member>) -> bool {
         sleep(CHECK_INTERVAL).await;
     }
     release(member.store.clone()).await;
-    let released = member.store.begin_round();
-    let mut purge = pin!(async {
-        tokio::select! {
-            purged = raft.purge_blobs() => purged,
-            never = end_responses_for_room(&member, released) => match never {},
-        }
-    });
+    let mut purge = pin!(raft.purge_blobs());
     let purged = loop {
         let Ok(purged) = timeout(LONG_DEFRAG, &mut purge).await else {
             tracing::info!(
@@ -131,16 +155,4 @@ pub(crate) async fn erase_deleted_values(member: Arc<Member>) -> bool {
         Err(error) => tracing::warn!(%error, "defrag has not erased everything; repeat it"),
     }
     purged.is_ok()
-}
-
-/// Ends the responses from before a round once the disk is nearly full. They keep the files of
-/// compacted values, and without writes nothing else would overtake them.
-async fn end_responses_for_room(member: &Member, round: u64) -> Infallible {
-    sleep(UNREAD_MAX).await;
-    while member.raft.metrics().has_disk_room() {
-        sleep(CHECK_INTERVAL).await;
-    }
-    tracing::warn!("the disk is nearly full, so defrag ends the responses that are still unread");
-    member.store.recall_before(round);
-    pending().await
 }

@@ -121,12 +121,12 @@ async fn a_full_disk_frees_compacted_values_once_it_has_room_to_copy_their_file(
 async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() {
     let Some((disk, cluster)) = with_a_file_of_values().await else { return };
     let (client, suspended, mut watches) = (cluster.client(0), cluster.client(0), Vec::new());
-    client.write("long", &"v".repeat(1_200_000)).await.unwrap();
+    compact_one_value(&client).await;
+    let start_revision = client.write("long", &"v".repeat(1_200_000)).await.unwrap();
     for _ in 0..20 {
         watches.push(suspended.watch().await.unwrap());
     }
-    let long =
-        pb::WatchCreateRequest { key: "long".into(), start_revision: 1, ..Default::default() };
+    let long = pb::WatchCreateRequest { key: "long".into(), start_revision, ..Default::default() };
     for watch in &watches {
         watch.send(RequestUnion::CreateRequest(long.clone()));
     }
@@ -135,11 +135,12 @@ async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() 
         if count == watches.len() { Ok(()) } else { Err(count) }
     })
     .await;
-    disk.set_free_bytes(100 << 20);
+    let revision = client.delete_range(delete("long")).await.unwrap().header.unwrap().revision;
+    client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    disk.set_free_bytes(50_000);
     until_refused("the disk is full", async || client.put(put("k", "v")).await).await;
-    client.delete_range(delete("long")).await.unwrap();
-    compact_one_value(&client).await;
     cluster.log(0).wait_for(0, "defrag ends the responses").await;
+    disk.set_free_bytes(100 << 20);
     until_nine_values_are_left(&cluster).await;
 }
 
