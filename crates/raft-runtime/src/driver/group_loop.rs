@@ -76,6 +76,8 @@ pub(crate) struct GroupLoop {
     pub(crate) transfers: Vec<(NodeId, TransferAnswer)>,
     /// Callers that wait for a snapshot, with the index that it must cover.
     pub(crate) wanted_snapshots: Vec<(Index, SnapshotAnswer)>,
+    /// The earliest time at which a damaged snapshot is replaced.
+    pub(crate) replace_snapshot_at: Time,
     pub(crate) logs_troubles: bool,
     pub(crate) heartbeat_interval: Duration,
     /// The longest election timeout. Only an idle group waits for longer.

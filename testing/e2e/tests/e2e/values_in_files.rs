@@ -5,6 +5,7 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::time::Duration;
 
 use raft_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -13,6 +14,7 @@ use raft_api::etcdserverpb::{self as pb, request_op};
 use raft_api::tonic::Code;
 use raft_api::v3electionpb::{CampaignRequest, ResignRequest};
 use raft_tests::{Client, Cluster, Settings, eventually, http, run};
+use tokio::time::Instant;
 
 use crate::incremental_snapshots::metric;
 
@@ -485,6 +487,30 @@ async fn a_snapshot_that_names_a_lost_value_is_replaced_once_that_is_compacted()
         cluster.restart(0).await;
         eventually("a write", async || cluster.client(0).write("k", "v").await).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_pauses_between_snapshots_for_a_new_member_until_a_lost_value_is_compacted() {
+    let flags = vec!["--snapshot-catchup-entries=1".to_owned()];
+    let mut cluster = fill(Settings { members: 1, flags, ..Settings::default() }, 0).await;
+    spoil(&cluster, 7);
+    let (client, new) = (cluster.client(0), cluster.add_place());
+    client.add_member(&cluster.peer_url(new), true).await.unwrap();
+    let (before, began) = (metric(&cluster, 0, BUILT).await, Instant::now());
+    cluster.launch(new);
+    // The member takes one for the damage that it has found, and the others for its follower.
+    eventually("three snapshots", async || {
+        client.write("other", "v").await.unwrap();
+        let taken = metric(&cluster, 0, BUILT).await - before;
+        if taken >= 3 { Ok(()) } else { Err(taken) }
+    })
+    .await;
+    assert!(began.elapsed() >= Duration::from_secs(10), "{:?}", began.elapsed());
+
+    let revision = client.write("k07", &value(77)).await.unwrap();
+    client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    let read = async || cluster.client(new).read_local("k07").await.ok().flatten().ok_or("not yet");
+    assert!(eventually("the new member has the values", read).await == value(77));
 }
 
 #[tokio::test(flavor = "multi_thread")]

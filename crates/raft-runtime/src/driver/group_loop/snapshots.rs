@@ -1,10 +1,16 @@
 //! Serves the callers that ask for a snapshot, and orders the snapshots of the members.
 
+use std::time::Duration;
+
 use raft_core::{Applied, Captured, Fetched, Index, NodeId, SnapshotError, SnapshotMeta, Time};
 
 use super::GroupLoop;
 use crate::driver::snapshot_thread;
 use crate::shared::input::SnapshotAnswer;
+
+/// The replacement of a damaged snapshot can be damaged too, if both name a blob that is lost. A
+/// leader would then take snapshots without end.
+const REPLACEMENT_PAUSE: Duration = Duration::from_secs(10);
 
 impl GroupLoop {
     /// Handles a request for a snapshot: returns the newest one if it covers everything that is
@@ -49,9 +55,10 @@ impl GroupLoop {
     /// Takes another snapshot if that of the log cannot be read, because a follower needs one. That
     /// takes an applied entry after the damaged one.
     pub(super) fn replace_damaged_snapshot(&mut self) {
-        let named = self.node.state().log().snapshot();
-        if named.is_some_and(|named| !self.watch.snapshots.can_serve(self.group, named.id)) {
-            self.node.capture(self.clock.now());
+        let (named, now) = (self.node.state().log().snapshot(), self.clock.now());
+        let is_damaged = named.is_some_and(|it| !self.watch.snapshots.can_serve(self.group, it.id));
+        if is_damaged && now >= self.replace_snapshot_at && self.node.capture(now) {
+            self.replace_snapshot_at = now.after(REPLACEMENT_PAUSE);
         }
     }
 
