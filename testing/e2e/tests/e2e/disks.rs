@@ -121,8 +121,13 @@ async fn a_full_disk_frees_compacted_values_once_it_has_room_to_copy_their_file(
 async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() {
     let Some((disk, cluster)) = with_a_file_of_values().await else { return };
     let (client, suspended, mut watches) = (cluster.client(0), cluster.client(0), Vec::new());
-    compact_one_value(&client).await;
     let start_revision = client.write("long", &"v".repeat(1_200_000)).await.unwrap();
+    for digit in 0..4 {
+        client.write("long", &digit.to_string().repeat(1_200_000)).await.unwrap();
+    }
+    let from = cluster.log(0).len();
+    client.defragment(pb::DefragmentRequest {}).await.unwrap();
+    cluster.log(0).wait_for(from, "blobs are erased").await;
     for _ in 0..20 {
         watches.push(suspended.watch().await.unwrap());
     }
@@ -135,11 +140,11 @@ async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() 
         if count == watches.len() { Ok(()) } else { Err(count) }
     })
     .await;
-    let revision = client.delete_range(delete("long")).await.unwrap().header.unwrap().revision;
-    client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    client.delete_range(delete("long")).await.unwrap();
+    compact_one_value(&client).await;
     disk.set_free_bytes(50_000);
     until_refused("the disk is full", async || client.put(put("k", "v")).await).await;
-    cluster.log(0).wait_for(0, "defrag ends the responses").await;
+    cluster.log(0).wait_for(from, "defrag frees compacted values").await;
     disk.set_free_bytes(100 << 20);
     until_nine_values_are_left(&cluster).await;
 }
