@@ -90,7 +90,8 @@ pub(crate) async fn defrag_full_disk(member: Arc<Member>) {
         let is_needed = || {
             member.store.compacted_revision() == compacted && !member.raft.metrics().has_disk_room()
         };
-        if compacted <= erased || !is_needed() {
+        // Without a quorum defrag cannot begin, and responses would be ended in vain.
+        if compacted <= erased || !is_needed() || !catch_up(&member).await {
             continue;
         }
         tracing::info!(compacted, "the disk is nearly full, so defrag frees compacted values");
@@ -125,11 +126,11 @@ async fn end_long_responses(member: &Member) -> Infallible {
     pending().await
 }
 
-/// The work of `defrag`. It waits for a quorum, because a member that is behind would keep the
-/// values of a compaction that it has not applied. Returns whether all are erased.
-pub(crate) async fn erase_deleted_values(member: Arc<Member>) -> bool {
-    let (raft, mut has_warned) = (&member.raft, false);
-    while let Err(error) = raft.barrier(Consistency::Linearizable).await {
+/// Waits for a quorum, because a member that is behind would keep the values of a compaction that
+/// it has not applied. Returns `false` if the member stops.
+async fn catch_up(member: &Member) -> bool {
+    let mut has_warned = false;
+    while let Err(error) = member.raft.barrier(Consistency::Linearizable).await {
         if error == ReadError::Stopped {
             return false;
         }
@@ -138,8 +139,16 @@ pub(crate) async fn erase_deleted_values(member: Arc<Member>) -> bool {
         }
         sleep(CHECK_INTERVAL).await;
     }
+    true
+}
+
+/// The work of `defrag`. Returns whether all deleted values are erased.
+pub(crate) async fn erase_deleted_values(member: Arc<Member>) -> bool {
+    if !catch_up(&member).await {
+        return false;
+    }
     release(member.store.clone()).await;
-    let mut purge = pin!(raft.purge_blobs());
+    let mut purge = pin!(member.raft.purge_blobs());
     let purged = loop {
         let Ok(purged) = timeout(LONG_DEFRAG, &mut purge).await else {
             tracing::info!(
