@@ -96,18 +96,22 @@ pub(crate) async fn defrag_full_disk(member: Arc<Member>) {
         }
         tracing::info!(compacted, "the disk is nearly full, so defrag frees compacted values");
         let erase = async {
-            while is_needed() {
-                if erase_deleted_values(Arc::clone(&member)).await {
-                    return compacted;
-                }
+            while !erase_deleted_values(Arc::clone(&member)).await {
                 sleep(DEFRAG_RETRY).await;
             }
-            erased
         };
-        erased = tokio::select! {
-            erased = erase => erased,
+        // An attempt can wait for a reader without end. It must not keep the next compaction, or
+        // the next shortage of space, from getting an attempt and rounds of its own.
+        let outdated = async {
+            while is_needed() {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = erase => erased = compacted,
+            () = outdated => {}
             never = end_long_responses(&member) => match never {},
-        };
+        }
     }
 }
 
@@ -118,10 +122,8 @@ async fn end_long_responses(member: &Member) -> Infallible {
     for _ in 0..ROUNDS {
         let round = member.store.begin_round();
         sleep(RESPONSE_TIME_MAX).await;
-        if !member.raft.metrics().has_disk_room() {
-            tracing::warn!("the disk is nearly full, so defrag ends the responses that take long");
-            member.store.recall_before(round);
-        }
+        tracing::warn!("the disk is nearly full, so defrag ends the responses that take long");
+        member.store.recall_before(round);
     }
     pending().await
 }

@@ -2,6 +2,7 @@
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
+use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_api::etcdserverpb::watch_request::RequestUnion;
 use raft_tests::{Client, Cluster, Settings, VolatileDisk, eventually};
 
@@ -117,21 +118,46 @@ async fn a_full_disk_frees_compacted_values_once_it_has_room_to_copy_their_file(
     until_nine_values_are_left(&cluster).await;
 }
 
+/// Puts more versions of the key `long` into files than a client that does not read can receive.
+async fn write_long_values(cluster: &Cluster) {
+    let (client, from) = (cluster.client(0), cluster.log(0).len());
+    for digit in 0..8 {
+        client.write("long", &digit.to_string().repeat(1_200_000)).await.unwrap();
+    }
+    client.defragment(pb::DefragmentRequest {}).await.unwrap();
+    cluster.log(0).wait_for(from, "blobs are erased").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_defrag_that_waits_for_a_reader_does_not_block_that_of_the_next_compaction() {
+    let Some((disk, cluster)) = with_a_file_of_values().await else { return };
+    let client = cluster.client(0);
+    write_long_values(&cluster).await;
+    let mut suspended = MaintenanceClient::connect(cluster.url(0)).await.unwrap();
+    let mut backup = suspended.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    backup.message().await.unwrap();
+    disk.set_free_bytes(100 << 20);
+    until_refused("the disk is full", async || client.put(put("k", "v")).await).await;
+    for key in ["long", "3"] {
+        let from = cluster.log(0).len();
+        let revision = client.delete_range(delete(key)).await.unwrap().header.unwrap().revision;
+        client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+        cluster.log(0).wait_for(from, "defrag frees compacted values").await;
+    }
+    drop((backup, suspended));
+    until_nine_values_are_left(&cluster).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() {
     let Some((disk, cluster)) = with_a_file_of_values().await else { return };
     let (client, suspended, mut watches) = (cluster.client(0), cluster.client(0), Vec::new());
-    let start_revision = client.write("long", &"v".repeat(1_200_000)).await.unwrap();
-    for digit in 0..4 {
-        client.write("long", &digit.to_string().repeat(1_200_000)).await.unwrap();
-    }
-    let from = cluster.log(0).len();
-    client.defragment(pb::DefragmentRequest {}).await.unwrap();
-    cluster.log(0).wait_for(from, "blobs are erased").await;
+    write_long_values(&cluster).await;
     for _ in 0..20 {
         watches.push(suspended.watch().await.unwrap());
     }
-    let long = pb::WatchCreateRequest { key: "long".into(), start_revision, ..Default::default() };
+    let long =
+        pb::WatchCreateRequest { key: "long".into(), start_revision: 1, ..Default::default() };
     for watch in &watches {
         watch.send(RequestUnion::CreateRequest(long.clone()));
     }
@@ -144,7 +170,7 @@ async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() 
     compact_one_value(&client).await;
     disk.set_free_bytes(50_000);
     until_refused("the disk is full", async || client.put(put("k", "v")).await).await;
-    cluster.log(0).wait_for(from, "defrag frees compacted values").await;
+    cluster.log(0).wait_for(0, "defrag frees compacted values").await;
     disk.set_free_bytes(100 << 20);
     until_nine_values_are_left(&cluster).await;
 }
