@@ -2,7 +2,8 @@
 //!
 //! * A candidate had a quorum of pre-votes (thesis §9.6).
 //! * A node that heard its leader, or granted its vote, less than the lower election timeout ago
-//!   does not campaign (§5.2), and adopts no term from candidates (thesis §4.2.3).
+//!   does not campaign (§5.2), and adopts no term from candidates (thesis §4.2.3). With leases,
+//!   neither does a node that has just started adopt one (thesis §6.4.1).
 //! * No request deposes a leader, and a better log is not refused without a cause (§5.4.1).
 //! * A follower without messages campaigns within the upper election timeout (§5.2).
 //! * A pre-candidate that is stuck in an earlier term receives the current one.
@@ -89,6 +90,12 @@ impl ElectionRules {
         let NodeElections { has_forgotten, won, .. } = self.nodes[machine_of(node)];
         self.nodes[machine_of(node)] =
             NodeElections { began: now, has_forgotten, won, ..NodeElections::default() };
+    }
+
+    /// Notes the start of a node with leases. It may have promised one to a leader that it has
+    /// forgotten, so it has to act as if it had just heard that leader.
+    pub(crate) fn may_be_bound(&mut self, node: NodeId, now: Time) {
+        self.nodes[machine_of(node)].heard = Some(now);
     }
 
     /// Checks that the deadline of a follower is within the longest election timeout.
@@ -190,7 +197,7 @@ impl ElectionRules {
         if is_question && term > before.term && (leads || follows) {
             let text = format!(
                 "{node}, which {} in term {}, adopts term {term} from {}, which only asks",
-                if leads { "leads" } else { "hears its leader" },
+                if leads { "leads" } else { "may hear a leader" },
                 before.term,
                 message.from.node
             );

@@ -297,6 +297,9 @@ impl Simulation {
         target.role = process.raft.status().role;
         target.process = Some(Box::new(process));
         self.group.election_rules.forget(node, now);
+        if self.parameters.lease_drift_ppm.is_some() {
+            self.group.election_rules.may_be_bound(node, now);
+        }
         self.group.election_rules.may_have_forgotten(node, self.group.oracle.has_forgotten(node));
         Ok(())
     }
