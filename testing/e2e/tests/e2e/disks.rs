@@ -170,7 +170,7 @@ async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() 
     compact_one_value(&client).await;
     disk.set_free_bytes(50_000);
     until_refused("the disk is full", async || client.put(put("k", "v")).await).await;
-    cluster.log(0).wait_for(0, "defrag frees compacted values").await;
+    cluster.log(0).wait_for(0, "defrag ends the responses").await;
     disk.set_free_bytes(100 << 20);
     until_nine_values_are_left(&cluster).await;
 }
