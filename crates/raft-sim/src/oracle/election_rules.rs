@@ -3,7 +3,7 @@
 //! * A candidate had a quorum of pre-votes (thesis §9.6).
 //! * A node that heard its leader, or granted its vote, less than the lower election timeout ago
 //!   does not campaign (§5.2), and adopts no term from candidates (thesis §4.2.3). With leases,
-//!   neither does a node that has just started adopt one (thesis §6.4.1).
+//!   a node adopts none for that long after its start either (thesis §6.4.1).
 //! * No request deposes a leader, and a better log is not refused without a cause (§5.4.1).
 //! * A follower without messages campaigns within the upper election timeout (§5.2).
 //! * A pre-candidate that is stuck in an earlier term receives the current one.
