@@ -94,6 +94,9 @@ const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a write on a full disk is tried again.
 const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A write that waits for space starts a sweep after each such time.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
 /// During writes, the free space is checked after this time, or after [`SPACE_CHECK_BYTES`].
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -424,6 +427,7 @@ impl Worker {
     /// Waits until the disk has space for a write. Meanwhile the groups learn that the disk is full
     /// and reject further proposals.
     fn wait_for_space(&mut self, batch: &[(GroupId, Persist)]) -> Result<(), StorageError> {
+        let mut last_sweep = None;
         loop {
             match self.storage.reserve(batch) {
                 Err(StorageError::Full { .. })
@@ -431,6 +435,14 @@ impl Worker {
                 {
                     self.next_space_check.0 = Time::ZERO;
                     self.check_free_space();
+                    // Readers may let go of blobs, and no snapshot starts a sweep during this wait.
+                    let now = self.clock.now();
+                    if now.since(*last_sweep.get_or_insert(now)) >= SWEEP_INTERVAL {
+                        last_sweep = Some(now);
+                        for (group, _) in batch {
+                            self.snapshots.jobs.submit(snapshot_thread::Job::RemoveOld(*group));
+                        }
+                    }
                     std::thread::park_timeout(FULL_RETRY_INTERVAL);
                 }
                 result => return result,
