@@ -3,8 +3,6 @@
 
 mod schedule;
 
-use std::convert::Infallible;
-use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -90,8 +88,7 @@ pub(crate) async fn defrag_full_disk(member: Arc<Member>) {
         let is_needed = || {
             member.store.compacted_revision() == compacted && !member.raft.metrics().has_disk_room()
         };
-        // Without a quorum defrag cannot begin, and responses would be ended in vain.
-        if compacted <= erased || !is_needed() || !catch_up(&member).await {
+        if compacted <= erased || !is_needed() {
             continue;
         }
         tracing::info!(compacted, "the disk is nearly full, so defrag frees compacted values");
@@ -99,6 +96,12 @@ pub(crate) async fn defrag_full_disk(member: Arc<Member>) {
             while !erase_deleted_values(Arc::clone(&member)).await {
                 sleep(DEFRAG_RETRY).await;
             }
+        };
+        // The member may need the space of responses to catch up. A quorum can be missing for long,
+        // so the erasing gets rounds of its own.
+        let attempt = async {
+            ending_long_responses(&member, catch_up(&member)).await;
+            ending_long_responses(&member, erase).await;
         };
         // An attempt can wait for a reader without end. It must not keep the next compaction, or
         // the next shortage of space, from getting an attempt and rounds of its own.
@@ -108,9 +111,8 @@ pub(crate) async fn defrag_full_disk(member: Arc<Member>) {
             }
         };
         tokio::select! {
-            () = erase => erased = compacted,
+            () = attempt => erased = compacted,
             () = outdated => {}
-            never = end_long_responses(&member) => match never {},
         }
     }
 }
@@ -118,14 +120,19 @@ pub(crate) async fn defrag_full_disk(member: Arc<Member>) {
 /// Responses keep the files of compacted values, and without writes nothing overtakes them. A watch
 /// can take over old events after a round has begun, so one round is not enough. The rounds end,
 /// because an operator may need long reads from a disk that stays full.
-async fn end_long_responses(member: &Member) -> Infallible {
+async fn ending_long_responses<T>(member: &Member, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
     for _ in 0..ROUNDS {
         let round = member.store.begin_round();
-        sleep(RESPONSE_TIME_MAX).await;
-        tracing::warn!("the disk is nearly full, so defrag ends the responses that take long");
-        member.store.recall_before(round);
+        if let Ok(done) = timeout(RESPONSE_TIME_MAX, &mut work).await {
+            return done;
+        }
+        if !member.raft.metrics().has_disk_room() {
+            tracing::warn!("the disk is nearly full, so defrag ends the responses that take long");
+            member.store.recall_before(round);
+        }
     }
-    pending().await
+    work.await
 }
 
 /// Waits for a quorum, because a member that is behind would keep the values of a compaction that

@@ -1,5 +1,7 @@
 //! Members on disks that are nearly full, or slow.
 
+use std::ops::Range;
+
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -148,11 +150,9 @@ async fn a_defrag_that_waits_for_a_reader_does_not_block_that_of_the_next_compac
     until_nine_values_are_left(&cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() {
-    let Some((disk, cluster)) = with_a_file_of_values().await else { return };
-    let (client, suspended, mut watches) = (cluster.client(0), cluster.client(0), Vec::new());
-    write_long_values(&cluster).await;
+/// Watches at the first member for all versions of the key `long`, which nobody reads.
+async fn suspended_watches(cluster: &Cluster) -> impl Sized + use<> {
+    let (suspended, mut watches) = (cluster.client(0), Vec::new());
     for _ in 0..20 {
         watches.push(suspended.watch().await.unwrap());
     }
@@ -162,10 +162,19 @@ async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() 
         watch.send(RequestUnion::CreateRequest(long.clone()));
     }
     eventually("all watches exist", async || {
-        let count = metric(&cluster, 0, "etcd_debugging_mvcc_watcher_total ").await;
+        let count = metric(cluster, 0, "etcd_debugging_mvcc_watcher_total ").await;
         if count == watches.len() { Ok(()) } else { Err(count) }
     })
     .await;
+    (suspended, watches)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() {
+    let Some((disk, cluster)) = with_a_file_of_values().await else { return };
+    let client = cluster.client(0);
+    write_long_values(&cluster).await;
+    let _watches = suspended_watches(&cluster).await;
     client.delete_range(delete("long")).await.unwrap();
     compact_one_value(&client).await;
     disk.set_free_bytes(50_000);
@@ -173,6 +182,45 @@ async fn a_client_that_does_not_read_keeps_no_compacted_values_on_a_full_disk() 
     cluster.log(0).wait_for(0, "defrag ends the responses").await;
     disk.set_free_bytes(100 << 20);
     until_nine_values_are_left(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_whose_log_waits_for_space_frees_the_values_that_a_client_does_not_read() {
+    let Some(disk) = VolatileDisk::mount() else { return };
+    let flags = ["--incremental-snapshots", "--value-cache-bytes=0"].map(str::to_owned).into();
+    let disks = vec![disk.path().to_owned()];
+    let cluster = Cluster::start(Settings { disks, flags, ..Settings::default() }).await;
+    let request = pb::MoveLeaderRequest { target_id: cluster.member_id(1) };
+    let lead = || async { cluster.client(cluster.leader().await).move_leader(request).await };
+    eventually("the first member follows", lead).await;
+    let (follower, leader) = (cluster.client(0), cluster.client(1));
+    let until_files_have = async |expected: Range<usize>| {
+        eventually(&format!("the files have {expected:?} bytes"), async || {
+            let bytes = metric(&cluster, 0, "raft_snapshot_blob_file_bytes ").await;
+            if expected.contains(&bytes) { Ok(()) } else { Err(bytes) }
+        })
+        .await;
+    };
+    // No snapshot names these values, so only the watches keep them.
+    for digit in 0..8 {
+        follower.write("long", &digit.to_string().repeat(1_200_000)).await.unwrap();
+    }
+    until_files_have(9_600_000..usize::MAX).await;
+    let _watches = suspended_watches(&cluster).await;
+    follower.delete_range(delete("long")).await.unwrap();
+    follower.write("3", "v").await.unwrap();
+    compact_one_value(&follower).await;
+    disk.set_full(true);
+    for _ in 0..8 {
+        leader.write("other", &"v".repeat(1_200_000)).await.unwrap();
+    }
+    disk.set_free_bytes(0);
+    cluster.log(0).wait_for(0, "defrag waits until this member has caught up").await;
+    until_files_have(0..2_000_000).await;
+    disk.set_full(false);
+    disk.set_free_bytes(100 << 30);
+    let read = || async { follower.read("other").await };
+    assert!(eventually("the follower catches up", read).await.is_some());
 }
 
 /// The follower still receives from its leader, but never applies the entry that turns
