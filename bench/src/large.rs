@@ -3,6 +3,7 @@
 //! Each case has a cluster of its own, first of `raftd` and then of etcd. Values have 16 KiB of
 //! random bytes.
 
+mod growth;
 mod memory;
 mod writer;
 
@@ -43,7 +44,7 @@ pub(crate) struct Large {
     #[arg(long, value_delimiter = ',')]
     only: Vec<Case>,
     /// With --flag=--incremental-snapshots: the MiB of a member, with its page cache, in the cases
-    /// memory and install. Setting it takes the right to make cgroups.
+    /// memory, growth and install. Setting it takes the right to make cgroups.
     #[arg(long, default_value_t = 1536)]
     memory_mib: u64,
     #[command(flatten)]
@@ -62,6 +63,8 @@ enum Case {
     Join,
     /// One member is filled to 8 GiB, read, backed up and killed.
     Memory,
+    /// A member with 8 GiB and one with a tenth of that are backed up in turns, and killed.
+    Growth,
     /// A second member installs 8 GiB, and a backup of them is restored.
     Install,
     /// Of three members with 1 GiB, the leader has files of values that do not answer.
@@ -100,32 +103,35 @@ impl Large {
         program: &Path,
     ) -> Result<Vec<Figure>, BenchError> {
         let (count, store) = match case {
-            Case::Overwrites | Case::Memory | Case::Install => (1, self.bytes(8 << 10)),
+            Case::Overwrites | Case::Memory | Case::Growth | Case::Install => {
+                (1, self.bytes(8 << 10))
+            }
             Case::Absent => (3, self.bytes(3 << 10)),
             Case::Killed => (2, self.bytes(3 << 10)),
             Case::Join => (1, self.bytes(6 << 10)),
             Case::Hung => (3, self.bytes(1 << 10)),
         };
-        log_progress(&format!("{name}: {case:?}, writing {} MiB", store >> 20));
-        let dir = &self.setup.dir;
-        // etcd adds no member in the first five seconds otherwise.
-        let flags = |_: &Members| vec!["--strict-reconfig-check=false".to_owned()];
-        let mut members = Members::start_with(name, program, dir, count, flags).await?;
         let has_files =
             name == "raftd" && self.setup.flag.iter().any(|it| it.contains("incremental"));
-        if has_files && matches!(case, Case::Memory | Case::Install) {
-            let is_set = (0..2).all(|place| members.limit_memory(place, self.memory_mib << 20));
-            log_progress(if is_set {
-                "memory is limited"
-            } else {
-                "memory cannot be limited here"
-            });
-            members.restart(0).await?;
-            members.wait().await?;
-        }
-        let leader = members.leader().await?.place;
-        let channel = members.channel(leader).await.map_err(BenchError::server("serve"))?;
-        let writer = Writer::fill(channel, if case == Case::Memory { 0 } else { store }).await?;
+        let start = async |store: u64, memory_mib| {
+            log_progress(&format!("{name}: {case:?}, writing {} MiB", store >> 20));
+            // etcd adds no member in the first five seconds otherwise.
+            let mut flags = vec!["--strict-reconfig-check=false".to_owned()];
+            if has_files && case == Case::Growth {
+                flags.push(format!("--value-cache-bytes={}", store / growth::CACHED_ONE_IN));
+            }
+            let dir = &self.setup.dir;
+            let mut members =
+                Members::start_with(name, program, dir, count, |_| flags.clone()).await?;
+            if has_files && matches!(case, Case::Memory | Case::Growth | Case::Install) {
+                limit_memory(&mut members, memory_mib).await?;
+            }
+            let leader = members.leader().await?.place;
+            let channel = members.channel(leader).await.map_err(BenchError::server("serve"))?;
+            let writer = Writer::fill(channel, if case == Case::Memory { 0 } else { store });
+            Ok::<_, BenchError>((members, leader, writer.await?))
+        };
+        let (mut members, leader, writer) = start(store, self.memory_mib).await?;
         log_progress(&format!("{name}: measuring"));
         let figures = match case {
             Case::Overwrites => overwrites(&members, &writer, store).await?,
@@ -133,6 +139,11 @@ impl Large {
             Case::Killed => killed(&mut members, &writer, leader, store).await?,
             Case::Join => join(&mut members, &writer, store).await?,
             Case::Memory => memory::alone(&mut members, &writer, store).await?,
+            Case::Growth => {
+                // A part of the memory of a member does not depend on its store.
+                let small = start(store / u64::from(growth::FACTOR), self.memory_mib / 5);
+                growth::compare(&mut members, &mut small.await?.0).await?
+            }
             Case::Install => memory::install(&mut members, has_files).await?,
             Case::Hung => memory::hung(&members, leader, store).await?,
         };
@@ -164,6 +175,14 @@ impl Large {
 
 /// The name, the unit and the value of each figure.
 type Found = Vec<(&'static str, &'static str, f64)>;
+
+/// Restarts the first member under a limit, which a second one will have too.
+async fn limit_memory(members: &mut Members, mib: u64) -> Result<(), BenchError> {
+    let is_set = (0..2).all(|place| members.limit_memory(place, mib << 20));
+    log_progress(if is_set { "memory is limited" } else { "memory cannot be limited here" });
+    members.restart(0).await?;
+    members.wait().await
+}
 
 async fn overwrites(members: &Members, writer: &Writer, store: u64) -> Result<Found, BenchError> {
     let (before, mut peak) = (members.written_bytes()?, 0);

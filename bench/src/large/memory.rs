@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use procfs::process::Process;
 use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use raft_api::etcdserverpb::{SnapshotRequest, StatusRequest};
-use raft_api::tonic::Request;
+use raft_api::etcdserverpb::{SnapshotRequest, SnapshotResponse, StatusRequest};
 use raft_api::tonic::metadata::MetadataValue;
+use raft_api::tonic::{Request, Streaming};
 use rustix::fs::{Advice, CWD, Mode, fadvise, mkfifoat};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -70,15 +70,7 @@ pub(super) async fn alone(
         found.push((row, "MiB/s", mib_a_second(store, took)));
         note_peak(members);
     }
-    let began = now();
-    members.restart(0).await?;
-    let get = async |number| {
-        members.connect(0).await?.call(RANGE, &field(1, key_of(number).as_bytes())).await
-    };
-    while get(0).await.is_err() && began.elapsed() < super::CATCH_UP_TIME_MAX {
-        sleep(POLL_INTERVAL / 10).await;
-    }
-    found.push(("start after a kill, until it answers", "s", began.elapsed().as_secs_f64()));
+    found.push(("start after a kill, until it answers", "s", restart(members).await?));
     let keys = store / VALUE_BYTES as u64;
     found.extend(reads(members, keys).await.map_err(BenchError::server("answer reads"))?);
     note_peak(members);
@@ -86,12 +78,31 @@ pub(super) async fn alone(
     Ok(found)
 }
 
-/// Receives a backup and drops it.
-async fn back_up(members: &Members, format: &'static str) -> io::Result<Duration> {
-    let (mut request, began) = (Request::new(SnapshotRequest {}), now());
+/// Kills the first member, and returns the seconds until it answers again.
+pub(super) async fn restart(members: &mut Members) -> Result<f64, BenchError> {
+    let began = now();
+    members.restart(0).await?;
+    let get = async || members.connect(0).await?.call(RANGE, &field(1, key_of(0).as_bytes())).await;
+    while get().await.is_err() && began.elapsed() < super::CATCH_UP_TIME_MAX {
+        sleep(POLL_INTERVAL / 10).await;
+    }
+    Ok(began.elapsed().as_secs_f64())
+}
+
+pub(super) async fn begin_backup(
+    members: &Members,
+    format: &'static str,
+) -> io::Result<Streaming<SnapshotResponse>> {
+    let mut request = Request::new(SnapshotRequest {});
     request.metadata_mut().insert("raftd-backup-format", MetadataValue::from_static(format));
     let mut client = MaintenanceClient::new(members.channel(0).await?);
-    let mut stream = client.snapshot(request).await.map_err(io::Error::other)?.into_inner();
+    Ok(client.snapshot(request).await.map_err(io::Error::other)?.into_inner())
+}
+
+/// Receives a backup and drops it.
+async fn back_up(members: &Members, format: &'static str) -> io::Result<Duration> {
+    let began = now();
+    let mut stream = begin_backup(members, format).await?;
     while stream.message().await.map_err(io::Error::other)?.is_some() {}
     Ok(began.elapsed())
 }
