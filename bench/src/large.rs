@@ -31,7 +31,7 @@ use crate::statistics::ratio;
 
 /// Compares stores of 3 to 8 GiB with those of etcd: memory, writes to the disk, and catching up.
 ///
-/// Builds `raftd` and etcd if need be. Needs an hour, 20 GiB of memory and 60 GiB of disk.
+/// Builds `raftd` and etcd if need be. Needs over an hour, 20 GiB of memory and 60 GiB of disk.
 #[derive(Debug, Args)]
 pub(crate) struct Large {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
