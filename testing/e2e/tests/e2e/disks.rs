@@ -150,7 +150,7 @@ async fn a_defrag_that_waits_for_a_reader_does_not_block_that_of_the_next_compac
     until_nine_values_are_left(&cluster).await;
 }
 
-/// Watches at the first member for all versions of the key `long`, which nobody reads.
+/// Watches at the first member for all versions of the key `long`. The client reads none.
 async fn suspended_watches(cluster: &Cluster) -> impl Sized + use<> {
     let (suspended, mut watches) = (cluster.client(0), Vec::new());
     for _ in 0..20 {
