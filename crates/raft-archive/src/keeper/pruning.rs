@@ -179,6 +179,8 @@ fn oldest_kept_by(view: &View, retention: Retention, facts: &Facts) -> Option<Fi
             last_counted = Some(file.index());
             count += 1;
         }
+        // The distance counts in both directions. Otherwise, a backup that a wrong clock dated in
+        // the future would never grow old. The monotonic age still keeps a recent one.
         let age = monotonic_age.min(wall_clock.abs_diff(file.clock()));
         let reaches_age_limit = age_max > 0 && age > age_max;
         let reaches_count_limit = retention.count > 0 && count == retention.count;

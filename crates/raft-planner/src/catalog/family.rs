@@ -107,6 +107,11 @@ impl Catalog {
 
     /// Returns the splits that a lineage made after the entry `last`. A replica whose log ends
     /// there still has the parts of those splits.
+    ///
+    /// The list can be incomplete. A replica may lack a split although its last entry has a later
+    /// term, if that entry was never committed (Figure 8 of the Raft paper). That's safe, because a
+    /// recovery also records the last split that the log really contains. The recovered group then
+    /// counts as having [regained](Self::regained_parts) the part.
     pub fn missed_splits(
         &self,
         group: GroupId,
