@@ -150,9 +150,9 @@ impl Builder {
     /// Sets how long proposals, reads, and other requests wait before they fail.
     ///
     /// The default is 5 seconds plus twice `election_timeout_max`, which lets a request outlast an
-    /// election.
+    /// election. To wait without a limit, pass [`Duration::MAX`].
     pub fn operation_timeout(mut self, timeout: Duration) -> Self {
-        self.settings.operation_timeout = timeout;
+        self.settings.operation_timeout = timeout.min(crate::handle::raft::NO_LIMIT);
         self
     }
 

@@ -213,3 +213,16 @@ async fn new_groups_have_evenly_spread_leaders_without_an_election_timeout() {
         in_time(host.shutdown()).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operations_work_with_an_unlimited_timeout() {
+    let mut cluster = Cluster::empty();
+    let builder = cluster.builder(1).operation_timeout(Duration::MAX);
+    cluster.hosts.insert(1, builder.replicate_groups(|_| Word::default()).await.unwrap());
+    let [old, new] = [1, 2].map(GroupId::new);
+    in_time(cluster[1].create_groups([old], nodes(&[1]))).await.unwrap();
+    cluster.write(1, 1, "left|right").await;
+    in_time(cluster[1].split(old, new, b"|".to_vec())).await.unwrap();
+    assert_eq!(cluster.read(1, 2).await, "right");
+    cluster.end().await;
+}
