@@ -89,6 +89,9 @@ pub struct RaftConfig {
     /// The IDs of the nodes that should lead, in order of preference. Empty by default. Set the
     /// same list on all nodes.
     pub preferred_leaders: Vec<u64>,
+    /// Whether this node gives up leadership when it's the slow member. Off by default. See
+    /// [`with_leader_placement`](Self::with_leader_placement).
+    pub leader_placement: bool,
     /// The bound on clock drift that lease reads rely on. The default is `None`, which disables
     /// lease reads. Set the same value on all nodes.
     pub lease_reads: Option<ClockBound>,
@@ -221,6 +224,7 @@ impl RaftConfig {
             forwarding: true,
             record_incarnations: true,
             preferred_leaders: Vec::new(),
+            leader_placement: false,
             lease_reads: None,
             seed: id,
             snapshots: SnapshotPolicy::default(),
@@ -436,6 +440,18 @@ impl RaftConfig {
     #[must_use]
     pub fn with_preferred_leaders(mut self, nodes: Vec<u64>) -> Self {
         self.preferred_leaders = nodes;
+        self
+    }
+
+    /// Enables [leader placement](crate::placement), which moves leadership away from a member that
+    /// is much slower than another voter or has lost some of its links.
+    ///
+    /// The setting has no effect unless the hosts
+    /// [measure round trips](crate::RaftNode::handle_round_trips). It takes precedence over the
+    /// preferred leaders, so a preferred node doesn't lead while it's the slow member.
+    #[must_use]
+    pub const fn with_leader_placement(mut self) -> Self {
+        self.leader_placement = true;
         self
     }
 

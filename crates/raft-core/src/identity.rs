@@ -283,7 +283,7 @@ impl ServerState {
         }
     }
 
-    fn is_of_our_history(&self, peer: Peer) -> bool {
+    pub(crate) fn is_of_our_history(&self, peer: Peer) -> bool {
         let is_recorded = || self.membership.recorded(peer.node) == Some(peer.incarnation);
         match self.replica.known_of(peer) {
             Some(known) => !known.is_foreign(),
@@ -369,6 +369,7 @@ impl ServerState {
                 (None, None) => Vec::new(),
             },
             healing: self.config.healing,
+            placement: self.placement.news(self.now),
         };
         let epoch = offer.map_or(Epoch::ZERO, |(epoch, _)| epoch);
         self.send_termless(out, to, epoch, report.into_body(nonce));

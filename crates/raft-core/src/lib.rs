@@ -96,6 +96,7 @@
 //! | `output.rs` | Jobs and receipts |
 //! | `membership.rs`, `change.rs`, `quorum.rs` | Members, membership changes, and majorities |
 //! | `identity.rs`, `history.rs` | Detection of wiped and rolled-back disks |
+//! | `placement.rs`, `placement/` | Moving leadership away from a slow member |
 //! | `session.rs` | Deduplication of retried commands |
 //! | `codec.rs` | Binary encodings |
 
@@ -130,6 +131,7 @@ mod node;
 mod node_map;
 mod outbox;
 mod output;
+pub mod placement;
 mod quorum;
 mod restore;
 mod rng;

@@ -228,6 +228,8 @@ pub const REGISTRY: &[Mark] = &[
         "A follower is asked to start an election but is not eligible to lead.",
     ),
     rare("preferred-leader", "A leader transfers leadership to a preferred node."),
+    rare("slow-leader-transferred", "A slow or partly connected leader transfers leadership."),
+    rare("slow-leader-resigned", "A slow leader resigns because its transfer timed out."),
     rare("full-leader-transferred", "A leader with a full disk transfers leadership."),
     rare("leader-with-stalled-disk", "A leader steps down because its disk is stalled."),
     rare(

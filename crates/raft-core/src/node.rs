@@ -7,6 +7,7 @@
 //!   notices.
 
 mod commands;
+mod placement;
 mod receive;
 mod reports;
 
@@ -612,6 +613,9 @@ impl RaftNode {
                 self.out.counters.leader_changes += 1;
             }
             self.out.notice(Notice::RoleChanged { term, role, leader, cause });
+            if let Some(leader) = leader {
+                self.complete_move(leader, term);
+            }
         }
         self.last_reported = now;
     }

@@ -21,6 +21,7 @@ use crate::forward::Forwarding;
 use crate::identity::Replica;
 use crate::identity::report::Nonce;
 use crate::outbox::Outbox;
+use crate::placement::Placement;
 use crate::rng::Rng;
 use crate::{
     Base, Body, Epoch, HardState, Incarnation, Index, Log, Membership, Message, NodeId, Notice,
@@ -55,6 +56,7 @@ pub(crate) struct ServerState {
     /// The round time of the current leader, from its messages.
     pub(crate) broadcast_time: Duration,
     pub(crate) host: HostHints,
+    pub(crate) placement: Placement,
     /// When this node first left an election to the others, since it last heard a leader.
     pub(crate) declined_at: Option<Time>,
     /// The latest time that the host passed in.
@@ -127,6 +129,7 @@ impl ServerState {
                 avoids_leading: false,
                 is_overloaded: false,
             },
+            placement: Placement::default(),
             declined_at: None,
             now,
             epoch,

@@ -14,6 +14,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::codec::fields::{put_id, take_id};
 use crate::codec::{CodecError, Reader, put_membership, put_varint, take_membership};
 use crate::membership::Standing;
+use crate::placement::news::News;
 use crate::rng::Rng;
 use crate::{
     Body, EntryId, FetchEntryResponse, Found, Healing, History, Index, Membership, NodeId, Payload,
@@ -76,6 +77,8 @@ pub(crate) struct Report {
     pub(crate) out_of_reach: Vec<NodeId>,
     /// The settings of the sender, which a leader without its own follows.
     pub(crate) healing: Option<Healing>,
+    /// Round trips and the last move of the leader. Versions before 0.4 send none.
+    pub(crate) placement: Option<News>,
 }
 
 /// What a leader knows of the follower that it reports to.
@@ -126,6 +129,7 @@ impl Report {
             self.objects_to_founding,
             !self.out_of_reach.is_empty(),
             self.healing.is_some(),
+            self.placement.is_some(),
         ];
         let mut out = BytesMut::new();
         out.put_u8(VERSION);
@@ -149,6 +153,9 @@ impl Report {
                 put_varint(&mut out, u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
             }
             put_varint(&mut out, healing.voters_max.unwrap_or(0) as u64);
+        }
+        if let Some(news) = &self.placement {
+            news.encode(&mut out);
         }
         out.freeze()
     }
@@ -177,6 +184,7 @@ impl Report {
             offer: flag(7).then(|| take_offer(&mut reader)).transpose()?,
             out_of_reach: if flag(11) { take_nodes(&mut reader)? } else { Vec::new() },
             healing: flag(12).then(|| take_healing(&mut reader)).transpose()?,
+            placement: flag(13).then(|| News::decode(&mut reader)).transpose()?,
             standing: Standing::from_flags(flag(8), flag(9)),
             has_committed_history: flag(0),
             accepts_history: flag(1),

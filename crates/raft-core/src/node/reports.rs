@@ -86,6 +86,9 @@ impl RaftNode {
         let (state, role) = self.state.split();
         let is_outdated = state.founds_with_earlier_disk_of(from);
         let follows = state.on_report(&mut self.out, from, epoch, nonce, report);
+        if let Some(news) = &report.placement {
+            state.on_placement_news(from, report.term, news);
+        }
         match role {
             Role::Leader(leader) => {
                 leader.on_report(state, from, report);

@@ -482,7 +482,7 @@ impl Follower {
             let forget_leader = Transition::Follow { leader: None, cause: RoleCause::QuorumLost };
             return if self.leader.is_some() { forget_leader } else { Transition::Stay };
         }
-        if state.waits_for_others() {
+        if state.waits_for_others() || state.has_stepped_aside() {
             self.reset_election_timer(state);
             return Transition::Stay;
         }

@@ -14,6 +14,7 @@ mod heal;
 mod health;
 mod idle;
 mod notice;
+mod placement;
 mod progress;
 mod read;
 mod report;
@@ -40,10 +41,10 @@ use crate::output::LoadPurpose;
 use crate::role::transition::Transition;
 use crate::server_state::ServerState;
 use crate::{
-    AppendEntriesResponse, AppendResult, Body, Deadline, DeadlineReason, Entries, EntryId, Epoch,
-    Index, InstallSnapshotResponse, Load, NodeId, Notice, Payload, PayloadKind, Peer,
-    ProgressStatus, Propose, ProposeError, ProposeResponse, ReadError, ReadIndexResponse, ReadMode,
-    RefusedProposal, RoleCause, Round, Ticket, Time, Violation, quorum,
+    AppendEntriesResponse, AppendResult, Body, Deadline, DeadlineReason, ElectionCause, Entries,
+    EntryId, Epoch, Index, InstallSnapshotResponse, Load, NodeId, Notice, Payload, PayloadKind,
+    Peer, ProgressStatus, Propose, ProposeError, ProposeResponse, ReadError, ReadIndexResponse,
+    ReadMode, RefusedProposal, RoleCause, Round, Ticket, Time, Violation, quorum,
 };
 
 /// The state of a leader.
@@ -500,6 +501,10 @@ impl Leader {
         }
         state.broadcast_time = self.broadcast_time(state);
         state.note_heartbeat();
+        if self.resign_if_slow(state, out) {
+            let cause = RoleCause::Election(ElectionCause::Transfer);
+            return Transition::Follow { leader: None, cause };
+        }
         self.end_transfer(state, out);
         self.maintain_membership(state, out);
         self.transfer_if_unfit(state, out);

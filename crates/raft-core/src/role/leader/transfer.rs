@@ -4,7 +4,7 @@
 //!   catches up. Then it receives `TimeoutNow`, and voters grant its request although they hear the
 //!   old leader.
 //! * Bounded in time: if no new leader appears within `election_timeout_max`, this one keeps
-//!   leading.
+//!   leading. Only a slow leader resigns instead (`placement.rs`).
 //! * The leader gives up leases for the rest of its term before it sends `TimeoutNow`, because that
 //!   message may be delayed without limit.
 
@@ -76,7 +76,7 @@ impl Leader {
     }
 
     /// Whether an automatic transfer has to wait.
-    fn is_transfer_blocked(&self, state: &ServerState) -> bool {
+    pub(super) fn is_transfer_blocked(&self, state: &ServerState) -> bool {
         let waits = self.transfer_not_before.is_some_and(|at| state.now < at);
         waits || self.transfer.is_some() || state.is_changing()
     }
@@ -95,7 +95,7 @@ impl Leader {
     }
 
     /// Gives up a transfer that timed out or whose target lost its vote. This leader keeps leading.
-    pub(super) fn end_transfer(&mut self, state: &ServerState, out: &mut Outbox) {
+    pub(super) fn end_transfer(&mut self, state: &mut ServerState, out: &mut Outbox) {
         let Some(transfer) = self.transfer else { return };
         let is_void = !state.membership.voters().contains(&transfer.to);
         if is_void || state.now >= transfer.until {
@@ -103,14 +103,25 @@ impl Leader {
             self.transfer = None;
             let again = state.now.after(10 * state.config.election_timeout_max);
             self.transfer_not_before = Some(again);
+            state.placement.moves.cancel();
             out.notice(Notice::TransferFailed { to: transfer.to });
         }
     }
 
+    /// Whether the transfer under way has used up its time.
+    pub(super) fn is_transfer_overdue(&self, state: &ServerState) -> bool {
+        self.transfer.is_some_and(|transfer| state.now >= transfer.until)
+    }
+
     /// Steps down immediately: the best successor receives `TimeoutNow`, if there is one.
     pub(crate) fn resign(&mut self, state: &ServerState, out: &mut Outbox) {
+        self.resign_to(state, out, self.best_successor(state));
+    }
+
+    /// Steps down immediately, and sends `TimeoutNow` to `to` whether or not it has the whole log.
+    pub(super) fn resign_to(&mut self, state: &ServerState, out: &mut Outbox, to: Option<NodeId>) {
         self.is_lease_void = true;
-        if let Some(to) = self.best_successor(state) {
+        if let Some(to) = to {
             state.send(out, to, state.epoch(), Body::TimeoutNow);
         }
     }
@@ -130,7 +141,7 @@ impl Leader {
                     && progress.is_recently_active(state)
                     && progress.catch_up_rounds() >= STEADY_CATCH_UP_ROUNDS
             });
-            is_steady && state.membership.voters().contains(node)
+            is_steady && state.membership.voters().contains(node) && self.may_prefer(state, *node)
         };
         let better = preferred[..rank].iter().filter_map(|node| NodeId::new(*node));
         if let Some(to) = better.filter(fits).find(|node| state.could_win(out, *node)) {

@@ -1,0 +1,123 @@
+//! The leader's side of placement (`placement.rs`): it steps aside when it's the slow member.
+
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use super::Leader;
+use super::progress::Progress;
+use crate::NodeId;
+use crate::outbox::Outbox;
+use crate::placement::moves::Attempt;
+use crate::placement::{Condition, MoveReason};
+use crate::server_state::ServerState;
+
+impl Leader {
+    /// Starts a transfer if this leader is slow or partly connected, and a healthy voter can take
+    /// over. It's called after each check.
+    pub(crate) fn transfer_if_slow(&mut self, state: &mut ServerState, out: &mut Outbox) {
+        let (me, checks) = (state.me.node, &state.placement.checks);
+        let is_paused = state.placement.moves.paused_for(state.now).is_some();
+        if !state.config.leader_placement || is_paused || self.is_transfer_blocked(state) {
+            return;
+        }
+        let rivals = self.rivals(state);
+        let Some(newest) = checks.newest(state.now) else { return };
+        if newest.condition(me, &rivals) == Condition::Healthy {
+            return;
+        }
+        // Only checks from this term count. That gives the news of the previous move, and of its
+        // pause, a few seconds to arrive.
+        let reason = match checks.condition(me, &rivals, self.elected_at) {
+            Condition::Slow | Condition::Unreachable => MoveReason::Slow,
+            Condition::PartlyConnected => MoveReason::PartlyConnected,
+            Condition::Healthy | Condition::Unknown => return,
+        };
+        let preferred = &state.config.preferred_leaders;
+        let merit = |node: &NodeId| {
+            let place = preferred.iter().position(|id| *id == node.get());
+            (place.map(Reverse), newest.is_faster(*node, me), self.match_index(state, *node))
+        };
+        let Some(to) = self.successors(state).into_iter().max_by_key(merit) else { return };
+        if self.on_transfer(state, out, Some(to)).is_ok() {
+            mark!("slow-leader-transferred");
+            state.start_move(reason);
+        }
+    }
+
+    /// Resigns if this leader is stepping aside and its transfer has timed out. Returns whether it
+    /// did, in which case the caller makes it a follower.
+    ///
+    /// On a saturated link, the target may not get the whole log in time, however often the leader
+    /// tries. The successor doesn't need the whole log. Like any candidate, it wins only if it has
+    /// all committed entries (§5.4.1), and the follower with the longest log has the best chance.
+    pub(super) fn resign_if_slow(&mut self, state: &ServerState, out: &mut Outbox) -> bool {
+        let is_stepping_aside = state.placement.moves.stepping_aside_since().is_some();
+        if !is_stepping_aside || !self.is_transfer_overdue(state) {
+            return false;
+        }
+        let successors = self.successors(state).into_iter();
+        let Some(to) = successors.max_by_key(|node| self.match_index(state, *node)) else {
+            return false;
+        };
+        mark!("slow-leader-resigned");
+        self.resign_to(state, out, Some(to));
+        true
+    }
+
+    /// Whether placement lets this leader hand over to the preferred node `node`.
+    ///
+    /// The preferred node may look healthy only because it no longer leads, so it also has to wait
+    /// for the pause after an automatic move.
+    pub(super) fn may_prefer(&self, state: &ServerState, node: NodeId) -> bool {
+        let placement = &state.placement;
+        !state.config.leader_placement
+            || !placement.moves.is_settling(state.now)
+                && placement.checks.is_suitable(state.now, node, &self.rivals(state))
+    }
+
+    /// The other rivals that are healthy.
+    fn successors(&self, state: &ServerState) -> Vec<NodeId> {
+        let (rivals, checks) = (self.rivals(state), &state.placement.checks);
+        let Some(newest) = checks.newest(state.now) else { return Vec::new() };
+        let is_healthy = |node: &NodeId| {
+            newest.round_trip(*node).is_some() && checks.is_suitable(state.now, *node, &rivals)
+        };
+        rivals.iter().copied().filter(|node| *node != state.me.node).filter(is_healthy).collect()
+    }
+
+    /// This leader and the voters that could take over from it. A fast voter that can't lead is no
+    /// reason to move.
+    fn rivals(&self, state: &ServerState) -> Vec<NodeId> {
+        // A follower is measured against the commit index, not the end of the log, because no
+        // follower keeps up with a leader whose links are saturated.
+        let committed = state.placement.checks.earlier_commit_index();
+        let can_lead = |progress: &Progress| {
+            progress.is_fit_to_lead
+                && progress.is_recently_active(state)
+                && progress.match_index() >= committed
+        };
+        let is_rival = |node: &NodeId| {
+            state.placement.links.has_measurement_of(*node)
+                && self.progress.get(node).is_some_and(can_lead)
+        };
+        let voters = state.membership.voters().iter().copied();
+        voters.filter(is_rival).chain([state.me.node]).collect()
+    }
+}
+
+impl ServerState {
+    /// Remembers why this leader has started a transfer, until it sees who took over.
+    pub(crate) fn start_move(&mut self, reason: MoveReason) {
+        let check = self.placement.checks.newest(self.now).cloned();
+        let (started_at, from, term) = (self.now, self.me.node, self.term());
+        self.placement.moves.start(Attempt { reason, started_at, from, term, check });
+    }
+
+    /// Whether this node has just stepped aside as the slow member. Its log is the longest, so if
+    /// its successor loses the election, it would probably win the next one. It therefore leaves
+    /// two election timeouts to the others, after the one that the transfer may take.
+    pub(crate) fn has_stepped_aside(&self) -> bool {
+        let since = self.placement.moves.stepping_aside_since();
+        since.is_some_and(|since| self.now.since(since) < 3 * self.config.election_timeout_max)
+    }
+}
