@@ -18,7 +18,7 @@
 //!
 //! * The commands are `cluster.rs`, `scale.rs`, `wal.rs`, `snapshot.rs`, `clients.rs`,
 //!   `network.rs`, `server.rs`, `failover.rs`, `follower.rs`, `store.rs`, `large.rs`,
-//!   `kubernetes.rs` and `groups.rs`.
+//!   `kubernetes.rs`, `groups.rs` and `slow_members.rs`.
 //! * `implementation.rs` and `members.rs` run the measured systems, and `generator.rs` the clients
 //!   of servers.
 //! * `baseline.rs` measures the limits of the machine, and `paired_run.rs` compares two systems.
@@ -56,6 +56,7 @@ mod progress;
 mod report;
 mod scale;
 mod server;
+mod slow_members;
 mod snapshot;
 mod statistics;
 mod store;
@@ -118,6 +119,8 @@ enum Command {
     Failover(failover::Failover),
     /// Measures what clients notice of a follower that is dead, slow or behind.
     Follower(follower::Follower),
+    /// Compares raftd with etcd when members are slow or far apart.
+    SlowMembers(slow_members::SlowMembers),
     /// Compares one member that holds millions of keys with one of etcd.
     Store(store::Store),
     /// Compares stores of gigabytes with those of etcd: writes to the disk, and catching up.
@@ -170,6 +173,7 @@ impl Cli {
             | Command::Everyday(_)
             | Command::Failover(_)
             | Command::Follower(_)
+            | Command::SlowMembers(_)
             | Command::Store(_)
             | Command::Large(_)
             | Command::Kubernetes(_)
@@ -220,6 +224,7 @@ impl Cli {
             Command::Large(large) => (large.run()?, large.json),
             Command::Kubernetes(it) => (it.run()?, it.json),
             Command::Groups(groups) => (groups.run()?, groups.json),
+            Command::SlowMembers(slow) => return slow.run().map(|()| String::new()),
             Command::All(all) => return all.run(),
             Command::Report(page) => return page.run(),
             Command::Node(node) => return node.run().map(|()| String::new()),

@@ -24,6 +24,9 @@ const RELEASED: [(&str, Release, &str); 2] = [
     ("released", RELEASES[1], "raftd-flawed"),
 ];
 
+/// The Go programs that are checked along with the judge, because no other step of CI needs Go.
+const GO_PROGRAMS: [&str; 2] = ["testing/judge", "bench/slow-members"];
+
 /// Builds what these arguments of the program `torture` need, and runs it.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Result<(), Box<dyn Error>> {
     let arguments = if arguments == ["--brief"] { &BRIEF } else { arguments };
@@ -45,7 +48,7 @@ fn build(root: &Path, programs: &Path, arguments: &[&str]) -> Result<(), Box<dyn
     // Of the default workloads, only this one needs a program of its own.
     let workloads = value_of("--workloads", arguments).unwrap_or("two-versions");
     if workloads != "costly" {
-        build_judge(&root.join("testing/judge"), &programs.join("judge"))?;
+        build_judge(root, &programs.join("judge"))?;
     }
     let (target, tested) = (root.join("target"), ["--bin", "raftd", "--bin", "torture-host"]);
     // With a test among the targets, cargo selects the features of `cargo test` and shares its
@@ -81,18 +84,20 @@ fn build(root: &Path, programs: &Path, arguments: &[&str]) -> Result<(), Box<dyn
     Ok(())
 }
 
-/// Builds the judge, and checks its text here because no other step needs Go.
-fn build_judge(source: &Path, program: &Path) -> Result<(), Box<dyn Error>> {
-    let go = |command| {
+/// Builds the judge, and lints the Go programs.
+fn build_judge(root: &Path, program: &Path) -> Result<(), Box<dyn Error>> {
+    let go = |command, folder| {
         let mut go = Command::new("go");
-        go.arg(command).current_dir(source).env("CGO_ENABLED", "0");
+        go.arg(command).current_dir(root.join(folder)).env("CGO_ENABLED", "0");
         go
     };
-    succeed(go("build").arg("-o").arg(program))
+    succeed(go("build", "testing/judge").arg("-o").arg(program))
         .map_err(|error| format!("the judge needs the Go of testing/judge/go.mod: {error}"))?;
-    succeed(&mut go("vet"))?;
-    if !go("fmt").output()?.stdout.is_empty() {
-        return Err("`go fmt` has changed testing/judge: commit the result".into());
+    for folder in GO_PROGRAMS {
+        succeed(&mut go("vet", folder))?;
+        if !go("fmt", folder).output()?.stdout.is_empty() {
+            return Err(format!("`go fmt` has changed {folder}: commit the result").into());
+        }
     }
     Ok(())
 }
