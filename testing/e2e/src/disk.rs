@@ -125,7 +125,7 @@ impl VolatileDisk {
 
     /// Lets no sync of a file take effect or return until [`release_syncs`](Self::release_syncs).
     pub fn hold_syncs(&self) {
-        self.medium.0.send_modify(|state| state.held_syncs = Some(Vec::new()));
+        self.medium.0.send_modify(|state| _ = state.held_syncs.get_or_insert_default());
     }
 
     /// Lets syncs return again.

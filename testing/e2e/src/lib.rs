@@ -46,7 +46,7 @@ pub use disk::{Loss, VolatileDisk};
 pub use http::{http, http_with};
 pub use load::{History, Load};
 pub use process::{Log, ended, run, start};
-pub use proxy::{Network, Route};
+pub use proxy::{Lag, Network, Route};
 pub use skip::{may_skip, skip};
 pub use switch::Switch;
 pub use wait::{TIMEOUT, eventually};

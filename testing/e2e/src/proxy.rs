@@ -1,4 +1,4 @@
-//! A network between members that a test can cut and heal, each direction separately.
+//! A network between members that a test can cut, slow down, and heal, each direction separately.
 //!
 //! * Each member advertises the address of its proxy and listens at another one. So everything that
 //!   peers send passes here.
@@ -6,16 +6,19 @@
 //!   `docs/internals/wire-format.md`).
 //! * A cut loses nothing and closes nothing: bytes are delayed, as on a network without a route,
 //!   and delivered when it is healed, if the connection still exists.
+//! * A [`Lag`] makes a link slow or lossy. It needs no support from the kernel, such as netem.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 /// One member behind its proxy.
 #[derive(Clone, Copy, Debug)]
@@ -28,10 +31,38 @@ pub struct Route {
     pub member: u16,
 }
 
+/// How much a link delays the bytes that travel in one direction.
+///
+/// A connection carries one read of up to 64 KiB at a time, so a delay also limits its bandwidth,
+/// and bytes that arrive during a delay wait for up to twice as long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lag {
+    /// The time for which each read is held back.
+    pub delay: Duration,
+    /// The share of reads that act like a lost packet. TCP never loses bytes, so what a member sees
+    /// of a loss is that its connection stalls until the packet has been retransmitted.
+    pub loss_percent: usize,
+}
+
+impl Lag {
+    /// The lag of a healthy link.
+    pub const NONE: Self = Self { delay: Duration::ZERO, loss_percent: 0 };
+
+    /// The shortest time after which Linux retransmits a packet that wasn't acknowledged.
+    const RETRANSMISSION_TIME: Duration = Duration::from_millis(200);
+
+    /// Returns the delay of the read with this number. Losses are spread evenly over the reads.
+    fn delay_of(self, read: usize) -> Duration {
+        let is_lost = read * self.loss_percent % 100 < self.loss_percent;
+        if is_lost { self.delay + Self::RETRANSMISSION_TIME } else { self.delay }
+    }
+}
+
 /// The network of a cluster. Dropping it closes every connection.
 #[derive(Debug)]
 pub struct Network {
     cuts: watch::Sender<Cuts>,
+    lags: watch::Sender<Lags>,
     severed: watch::Sender<Severed>,
     members: usize,
     _proxies: JoinSet<()>,
@@ -39,6 +70,9 @@ pub struct Network {
 
 /// Directed pairs of members, as their places in the cluster: from, to.
 type Cuts = BTreeSet<(usize, usize)>;
+
+/// The lag of each directed pair that has one.
+type Lags = BTreeMap<(usize, usize), Lag>;
 
 /// How often each member's connections were severed.
 type Severed = Vec<u64>;
@@ -51,16 +85,17 @@ impl Network {
     /// A port is taken.
     pub async fn start(routes: Vec<Route>) -> io::Result<Self> {
         let cuts = watch::Sender::new(Cuts::new());
+        let lags = watch::Sender::new(Lags::new());
         let (members, routes) = (routes.len(), Arc::new(routes));
         let severed = watch::Sender::new(vec![0; members]);
         let mut proxies = JoinSet::new();
         for (to, route) in routes.iter().enumerate() {
             let listener = TcpListener::bind(("127.0.0.1", route.proxy)).await?;
             let (routes, cuts) = (Arc::clone(&routes), cuts.clone());
-            let proxy = Proxy { to, routes, cuts, severed: severed.clone() };
+            let proxy = Proxy { to, routes, cuts, lags: lags.clone(), severed: severed.clone() };
             proxies.spawn(proxy.accept(listener));
         }
-        Ok(Self { cuts, severed, members, _proxies: proxies })
+        Ok(Self { cuts, lags, severed, members, _proxies: proxies })
     }
 
     /// Holds back everything that one member sends to another. The other direction is not affected.
@@ -76,13 +111,24 @@ impl Network {
         }
     }
 
+    /// Delays what one member sends to another, until the lag is set to [`Lag::NONE`].
+    pub fn set_lag(&self, from: usize, to: usize, lag: Lag) {
+        self.lags.send_modify(|lags| {
+            if lag == Lag::NONE {
+                lags.remove(&(from, to));
+            } else {
+                lags.insert((from, to), lag);
+            }
+        });
+    }
+
     /// Closes all connections of a member and drops its delayed data, as if its machine had lost
     /// power.
     pub fn sever(&self, member: usize) {
         self.severed.send_modify(|severed| severed[member] += 1);
     }
 
-    /// Removes all faults.
+    /// Removes all cuts.
     pub fn heal(&self) {
         self.cuts.send_modify(Cuts::clear);
     }
@@ -94,6 +140,7 @@ struct Proxy {
     to: usize,
     routes: Arc<Vec<Route>>,
     cuts: watch::Sender<Cuts>,
+    lags: watch::Sender<Lags>,
     severed: watch::Sender<Severed>,
 }
 
@@ -133,7 +180,11 @@ impl Proxy {
         let mut severed = self.severed.subscribe();
         let begun = severed.borrow_and_update().clone();
         let is_severed = |now: &Severed| now[from] != begun[from] || now[self.to] != begun[self.to];
-        let gate = Gate { cuts: &self.cuts, is_severed: &|| is_severed(&self.severed.borrow()) };
+        let gate = Gate {
+            cuts: &self.cuts,
+            lags: &self.lags,
+            is_severed: &|| is_severed(&self.severed.borrow()),
+        };
         tokio::select! {
             // The sender is a field of this proxy, so the wait ends only with the connection.
             _ = severed.wait_for(is_severed) => Ok(()),
@@ -177,8 +228,11 @@ async fn carry(
     (from, to): (usize, usize),
 ) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
+    let mut reads = 0;
     loop {
         let count = source.read(&mut buffer).await?;
+        reads += 1;
+        gate.delay(from, to, reads).await;
         gate.open(from, to).await;
         if count == 0 {
             return Ok(());
@@ -187,13 +241,25 @@ async fn carry(
     }
 }
 
-/// Holds back the bytes of one connection while its direction is cut.
+/// Holds back the bytes of one connection while its direction lags or is cut.
 struct Gate<'a> {
     cuts: &'a watch::Sender<Cuts>,
+    lags: &'a watch::Sender<Lags>,
     is_severed: &'a (dyn Fn() -> bool + Sync),
 }
 
 impl Gate<'_> {
+    /// Waits until the lag for the read with this number has passed, or the link has recovered.
+    async fn delay(&self, from: usize, to: usize, read: usize) {
+        let lag = self.lags.borrow().get(&(from, to)).copied();
+        let delay = lag.unwrap_or(Lag::NONE).delay_of(read);
+        if delay.is_zero() {
+            return;
+        }
+        let mut lags = self.lags.subscribe();
+        drop(timeout(delay, lags.wait_for(|lags| !lags.contains_key(&(from, to)))).await);
+    }
+
     /// Waits until bytes may pass; never returns if the connection was severed.
     async fn open(&self, from: usize, to: usize) {
         let mut cuts = self.cuts.subscribe();
@@ -221,6 +287,13 @@ fn varint(bytes: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lossy_link_stalls_its_share_of_the_reads() {
+        let lag = Lag { delay: Duration::from_millis(1), loss_percent: 7 };
+        assert_eq!((1..=100).filter(|read| lag.delay_of(*read) > lag.delay).count(), 7);
+        assert!((1..=100).all(|read| Lag::NONE.delay_of(read).is_zero()));
+    }
 
     /// Ids of members use all 64 bits, and so ten bytes.
     #[test]

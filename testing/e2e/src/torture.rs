@@ -3,7 +3,8 @@
 //! This module only records. The program `torture` passes each history to etcd's model in
 //! `testing/judge`, and a test passes short ones to the checker of `raft-sim`.
 //!
-//! * `stage.rs` has the processes with their disks, network and clocks; `faults.rs` disturbs them.
+//! * `stage.rs` has the processes with their disks, network and clocks; `faults.rs` disturbs them,
+//!   and `slowness.rs` slows them down.
 //! * `server.rs` runs `raftd`, and `library.rs` hosts of many groups.
 //! * `history.rs` has the operations, `json.rs` their form for the judge, and `page.rs` draws them.
 //! * `costly.rs` is a run of its own, with costly requests instead of faults.
@@ -15,6 +16,7 @@ mod json;
 mod library;
 mod page;
 mod server;
+mod slowness;
 mod stage;
 
 use std::collections::BTreeMap;
@@ -41,8 +43,19 @@ pub struct Plan {
     pub duration: Duration,
     /// The programs under test.
     pub workload: Workload,
+    /// The kinds of faults.
+    pub mix: Mix,
     /// The library `libfaketimeMT.so.1`, without which clocks do not jump.
     pub faketime: Option<PathBuf>,
+}
+
+/// The kinds of faults that a run injects in addition to those of its workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Mix {
+    /// All kinds.
+    All,
+    /// Only slow disks, slow or lossy links, and power failures while a disk is slow.
+    Slow,
 }
 
 /// The programs under test.

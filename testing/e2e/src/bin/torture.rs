@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use raft_tests::VolatileDisk;
-use raft_tests::torture::{self, Plan, Record, Workload, costly};
+use raft_tests::torture::{self, Mix, Plan, Record, Workload, costly};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
@@ -40,6 +40,9 @@ struct Cli {
     /// The workloads, which the seeds take in turn.
     #[arg(long, value_delimiter = ',', default_value = "server,library,server,two-versions")]
     workloads: Vec<Kind>,
+    /// The kinds of faults, in addition to those of the workload.
+    #[arg(long, default_value = "all")]
+    faults: Mix,
     /// Switches on this known bug of the server or the runtime, P1 to P6.
     #[arg(long, value_name = "ID")]
     mutant: Option<String>,
@@ -159,7 +162,7 @@ async fn run(cli: Arc<Cli>, seed: u64) -> Result<Record, Failure> {
     let [current, released, flawed, host] =
         ["raftd", "raftd-released", "raftd-flawed", "torture-host"].map(|it| cli.programs.join(it));
     let duration = Duration::from_secs(cli.seconds);
-    let plan = |workload| Plan { seed, duration, workload, faketime: faketime() };
+    let plan = |workload| Plan { seed, duration, workload, mix: cli.faults, faketime: faketime() };
     let mut record = match kind {
         Kind::Server => torture::run(&plan(Workload::Server(current))).await,
         Kind::Library => torture::run(&plan(Workload::Library(host))).await,
@@ -181,6 +184,7 @@ async fn run(cli: Arc<Cli>, seed: u64) -> Result<Record, Failure> {
         return Ok(record);
     }
     let options = [
+        (cli.faults == Mix::Slow).then(|| " --faults slow".to_owned()),
         cli.mutant.as_ref().map(|id| format!(" --mutant {id}")),
         cli.raftd.as_ref().map(|path| format!(" --raftd {}", path.display())),
         cli.memory_mebibytes.map(|limit| format!(" --memory-mebibytes {limit}")),

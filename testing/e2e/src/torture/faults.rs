@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 
 use tokio::task::JoinSet;
 
-use super::Workload;
 use super::stage::{Stage, linger, pass};
+use super::{Mix, Workload, slowness};
 use crate::disk::{Random, VolatileDisk};
 
 /// A fault lasts up to several election timeouts, in milliseconds.
@@ -23,6 +23,21 @@ pub(super) async fn inject(stage: &Arc<Stage>, mut tasks: JoinSet<()>) {
     // An operation takes no step while a host is silent, so it needs some time between the faults.
     let pause_max =
         PAUSE_MAX * if let Workload::Operations(_) = stage.plan.workload { 6 } else { 1 };
+    match stage.plan.mix {
+        Mix::All => {
+            start(stage, pause_max, &mut tasks);
+            // Slow faults last longer than the others, so longer pauses keep them from dominating.
+            slowness::start(stage, 3 * pause_max, &mut tasks);
+        }
+        Mix::Slow => slowness::start(stage, pause_max / 4, &mut tasks),
+    }
+    pass(stage.plan.duration).await;
+    stage.is_calm.store(true, Ordering::Relaxed);
+    tasks.join_all().await;
+}
+
+/// Adds one task for partitions, and two that disturb processes.
+fn start(stage: &Arc<Stage>, pause_max: usize, tasks: &mut JoinSet<()>) {
     for task in 0..3 {
         let (stage, mut random) = (Arc::clone(stage), stage.random(task));
         tasks.spawn(async move {
@@ -36,9 +51,6 @@ pub(super) async fn inject(stage: &Arc<Stage>, mut tasks: JoinSet<()>) {
             }
         });
     }
-    pass(stage.plan.duration).await;
-    stage.is_calm.store(true, Ordering::Relaxed);
-    tasks.join_all().await;
 }
 
 async fn partition(stage: &Stage, random: &mut Random) {
@@ -78,7 +90,7 @@ async fn disturb(stage: &Stage, random: &mut Random) {
             disk.hold_syncs();
             linger(random, LENGTH_MAX).await;
             disk.release_syncs();
-            "slow disk"
+            "stalled disk"
         }
         (5, Some(disk)) => {
             disk.set_full(true);
@@ -108,7 +120,11 @@ async fn disturb(stage: &Stage, random: &mut Random) {
 }
 
 /// Ends processes, and drops any part of what they have not synced.
-async fn lose_power(stage: &Stage, members: &[usize], random: &mut Random) -> &'static str {
+pub(super) async fn lose_power(
+    stage: &Stage,
+    members: &[usize],
+    random: &mut Random,
+) -> &'static str {
     let disks = || members.iter().map(|member| &stage.disks[*member]);
     // These disks sync at once, so without a delay hardly anything would be unsynced.
     disks().for_each(VolatileDisk::hold_syncs);

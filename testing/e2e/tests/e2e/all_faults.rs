@@ -11,7 +11,7 @@ use raft_sim::model::Model;
 use raft_tests::torture::history::{
     End, Found, History, KeyValue, Keys, Operation, Request, Response, Step, StepResult,
 };
-use raft_tests::torture::{Plan, Record, Workload, costly, run};
+use raft_tests::torture::{Mix, Plan, Record, Workload, costly, run};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_under_faults_is_linearizable_and_gives_intruders_nothing() {
@@ -45,8 +45,8 @@ async fn a_member_above_the_memory_limit_fails_a_costly_run() {
 }
 
 async fn checked(workload: Workload) -> Record {
-    let record =
-        run(&Plan { seed: 1, duration: Duration::from_secs(6), workload, faketime: None }).await;
+    let duration = Duration::from_secs(6);
+    let record = run(&Plan { seed: 1, duration, workload, mix: Mix::All, faketime: None }).await;
     assert_eq!(record.violations, [""; 0], "{:#?}", record.faults);
     for history in &record.histories {
         assert!(!history.persisted.is_empty());

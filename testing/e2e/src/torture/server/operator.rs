@@ -21,9 +21,9 @@ use tokio::task::block_in_place;
 use super::calls::{self, Connection};
 use super::{Server, all_keys};
 use crate::disk::Random;
-use crate::torture::Workload;
 use crate::torture::history::{End, Found, Operation, Request, Response};
 use crate::torture::stage::{BACKUPS, copy_dir, linger, pass};
+use crate::torture::{Mix, Workload};
 use crate::{Client, Cluster, Settings, eventually, newest_segment};
 
 /// A backup, with the member that gave it and the time at which it was complete.
@@ -42,7 +42,8 @@ pub(super) async fn maintain(server: Arc<Server>) -> Vec<Backup> {
     while !stage.is_calm() {
         linger(&mut random, 6_000).await;
         let member = random.below(stage.size);
-        if random.chance(50) {
+        // An operator's transfer would pause the automatic moves that slow faults should cause.
+        if random.chance(50) && stage.plan.mix != Mix::Slow {
             _ = server.transfer(member).await;
         } else {
             backups.extend(server.back_up(member).await);
