@@ -125,6 +125,14 @@ pub const REGISTRY: &[Mark] = &[
         "A leader rejects a follower's read because too many reads are waiting.",
     ),
     rare("read-asked-again", "A follower retries a read index request that got no response."),
+    rare(
+        "read-requests-overlap",
+        "A follower requests a read index while an earlier request is still in flight.",
+    ),
+    rare(
+        "read-index-serves-earlier-batch",
+        "A follower uses a read index for an earlier batch whose own response hasn't arrived.",
+    ),
     rare("reads-abandoned", "A leader steps down while one of its own reads is waiting."),
     rare(
         "session-repeats",

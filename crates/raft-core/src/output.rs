@@ -509,7 +509,7 @@ pub enum DeadlineReason {
     Campaign,
     /// Send the next round of heartbeats.
     Heartbeat,
-    /// Ask the leader for a read index again.
+    /// Ask the leader for a read index, because an earlier request has no response yet.
     ReadIndex,
     /// Request missing entries again, or ask the other initial members again whether they have
     /// data.

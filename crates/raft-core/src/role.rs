@@ -19,6 +19,7 @@ pub(crate) mod candidate;
 mod estimate;
 pub(crate) mod follower;
 pub(crate) mod leader;
+mod read_spacing;
 pub(crate) mod transition;
 
 use self::candidate::Candidate;

@@ -198,6 +198,7 @@ pub const REGISTRY: &[Mutant] = &[
          don't form a quorum.",
     )
     .unseen("needs a read on a follower isolated with a stale leader in a five-node group"),
+    mutant("C20", "LIN", "A follower uses a read index for reads that arrived after its request."),
     mutant("C4", "LIN", "A leader keeps serving lease reads after it sends TimeoutNow."),
     mutant(
         "C4b",

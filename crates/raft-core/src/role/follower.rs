@@ -5,10 +5,13 @@
 //! * An answer that states only what is durable leaves at once; one that states more is a promise.
 //! * Reads and proposals of local callers go to the leader.
 
+mod read;
+
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
+use self::read::Reads;
 use crate::log::SpliceError;
 use crate::outbox::Outbox;
 use crate::role::leader::FOLLOWER_ROUNDS;
@@ -17,8 +20,8 @@ use crate::server_state::ServerState;
 use crate::{
     AppendEntries, AppendEntriesResponse, AppendResult, Body, Deadline, DeadlineReason,
     ElectionCause, EntryId, Epoch, Fetch, Index, InstallSnapshot, InstallSnapshotResponse, NodeId,
-    Notice, Payload, ProposeError, ReadError, ReadIndex, ReadIndexResponse, ReadMode,
-    RefusedProposal, RoleCause, Round, Ticket, Time, Violation,
+    Notice, Payload, ProposeError, ReadError, ReadIndexResponse, ReadMode, RefusedProposal,
+    RoleCause, Round, Ticket, Time, Violation,
 };
 
 /// The state of a follower.
@@ -36,20 +39,6 @@ pub struct Follower {
     election_deadline: Time,
     outgoing: Vec<Payload>,
     reads: Reads,
-}
-
-/// Reads of local callers on their way to a read index.
-#[derive(Clone, Debug, Default, Hash)]
-struct Reads {
-    waiting: Vec<Ticket>,
-    asked: Vec<Ticket>,
-    batch: u64,
-    epoch: Epoch,
-    /// When the batch under way was first requested.
-    asked_at: Time,
-    /// The newest index that was received, and when it was requested.
-    newest: Option<(Time, Index)>,
-    ask_again: Option<Time>,
 }
 
 impl Follower {
@@ -356,7 +345,7 @@ impl Follower {
         mode: ReadMode,
         ticket: Ticket,
     ) -> Result<(), ReadError> {
-        if let (ReadMode::Bounded { age_max }, Some((asked, index))) = (mode, self.reads.newest)
+        if let (ReadMode::Bounded { age_max }, Some((asked, index))) = (mode, self.reads.newest())
             && state.now.since(asked) <= age_max
         {
             mark!("bounded-read");
@@ -369,11 +358,11 @@ impl Follower {
         if self.leader.is_none() {
             return Err(ReadError::NoLeader);
         }
-        if self.reads.waiting.len() + self.reads.asked.len() >= max {
+        if self.reads.len() >= max {
             return Err(ReadError::Overloaded { max });
         }
         self.end_idleness(state);
-        self.reads.waiting.push(ticket);
+        self.reads.push(ticket);
         Ok(())
     }
 
@@ -383,25 +372,7 @@ impl Follower {
         epoch: Epoch,
         response: ReadIndexResponse,
     ) {
-        let reads = &mut self.reads;
-        if epoch != reads.epoch || response.batch != reads.batch || reads.ask_again.is_none() {
-            return out.dropped("ended conversation");
-        }
-        reads.ask_again = None;
-        if let Some(index) = response.index {
-            reads.newest = Some((reads.asked_at, index));
-        }
-        for ticket in mem::take(&mut reads.asked) {
-            match response.index {
-                Some(index) => {
-                    out.counters.reads += 1;
-                    out.notice(Notice::ReadReady { ticket, index, age: Duration::ZERO });
-                }
-                None => {
-                    out.notice(Notice::ReadFailed { ticket, error: ReadError::LeaderChanged });
-                }
-            }
-        }
+        self.reads.on_response(out, epoch, response);
     }
 
     /// Sends the waiting proposals and reads to the leader, in as few messages as possible.
@@ -427,19 +398,7 @@ impl Follower {
             let propose = state.forwarding.pack(batch);
             state.send(out, leader, Epoch::ZERO, Body::Propose(propose));
         }
-        if self.reads.asked.is_empty() && !self.reads.waiting.is_empty() {
-            self.reads.asked = mem::take(&mut self.reads.waiting);
-            self.reads.epoch = state.next_epoch();
-            self.reads.batch += 1;
-            self.reads.asked_at = state.now;
-            self.request_read_index(state, out, leader);
-        }
-    }
-
-    fn request_read_index(&mut self, state: &ServerState, out: &mut Outbox, leader: NodeId) {
-        let request = ReadIndex { batch: self.reads.batch };
-        state.send(out, leader, self.reads.epoch, Body::ReadIndex(request));
-        self.reads.ask_again = Some(state.now.after(state.config.heartbeat_interval));
+        self.reads.send_due(state, out, leader);
     }
 
     /// Handles a broken connection. If it was the leader's, that process has probably ended, so
@@ -459,14 +418,12 @@ impl Follower {
         self.election_deadline = self.election_deadline.min(state.suspicion_deadline(peer));
     }
 
-    /// Repeats an unanswered request for a read index, and campaigns if the election timeout has
-    /// passed.
+    /// Requests a read index if that is due, and campaigns if the election timeout has passed.
     pub(crate) fn on_timeout(&mut self, state: &mut ServerState, out: &mut Outbox) -> Transition {
-        if let (Some(at), Some(leader)) = (self.reads.ask_again, self.leader)
-            && state.now >= at
+        if let Some(leader) = self.leader
+            && state.now >= self.reads.deadline()
         {
-            mark!("read-asked-again");
-            self.request_read_index(state, out, leader);
+            self.reads.send_due(state, out, leader);
         }
         if state.now < self.election_deadline {
             return Transition::Stay;
@@ -494,14 +451,11 @@ impl Follower {
     }
 
     pub(crate) fn deadline(&self) -> Deadline {
-        match self.reads.ask_again {
-            Some(at) if at < self.election_deadline => {
-                Deadline { at, reason: DeadlineReason::ReadIndex }
-            }
-            Some(_) | None => {
-                Deadline { at: self.election_deadline, reason: DeadlineReason::Election }
-            }
+        let at = self.reads.deadline();
+        if at < self.election_deadline {
+            return Deadline { at, reason: DeadlineReason::ReadIndex };
         }
+        Deadline { at: self.election_deadline, reason: DeadlineReason::Election }
     }
 
     /// Fails the unsent proposals and the waiting reads, because the leader or the role changes.
@@ -511,9 +465,6 @@ impl Follower {
             let origin = payload.origin().expect("what is forwarded carries its origin");
             state.forwarding.refused(origin.ticket, RefusedProposal::NotLeader, out);
         }
-        let reads = mem::take(&mut self.reads);
-        for ticket in reads.asked.into_iter().chain(reads.waiting) {
-            out.notice(Notice::ReadFailed { ticket, error: ReadError::LeaderChanged });
-        }
+        mem::take(&mut self.reads).abandon(out);
     }
 }

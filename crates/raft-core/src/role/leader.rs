@@ -516,7 +516,8 @@ impl Leader {
     }
 
     pub(crate) fn deadline(&self) -> Deadline {
-        let at = self.heartbeat_at.min(self.notice.due());
+        let read_round_at = self.reads.paused_until().unwrap_or(Time::NEVER);
+        let at = self.heartbeat_at.min(self.notice.due()).min(read_round_at);
         Deadline { at, reason: DeadlineReason::Heartbeat }
     }
 
@@ -546,11 +547,11 @@ impl Leader {
             self.wake(state);
         }
         let knows = state.commit_index() >= self.term_start;
-        mark!("read-before-first-commit", self.reads.want_round() && !knows);
-        let mut has_news = self.reads.want_round();
-        if self.reads.want_round() && knows {
+        mark!("read-before-first-commit", self.reads.has_waiting() && !knows);
+        let mut has_news = self.reads.has_waiting();
+        if self.reads.want_round(state.now) && knows {
             self.begin_round(state);
-            self.reads.attach(self.round, state.commit_index());
+            self.reads.attach(state.now, self.round, state.commit_index());
             self.confirm_rounds(state, out);
         }
         self.send_reports(state, out);

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use raft_core::{
-    Body, ClockBound, Entry, HardState, Index, Message, Notice, Payload, ReadError, ReadMode,
-    RoleName, Term, Ticket,
+    Body, ClockBound, Entry, HardState, Index, Message, Notice, Payload, ReadError,
+    ReadIndexResponse, ReadMode, RoleName, Term, Ticket,
 };
 
 use crate::bench::{
@@ -120,6 +120,61 @@ fn s6_4_a_follower_asks_the_leader_for_the_read_index() {
     assert_eq!(read_index(&round), None, "two of five are none");
     assert_eq!(read_index(&leader.hears_matched(to(&round, 2)[0])), None);
     assert_eq!(read_index(&leader.hears_matched(to(&round, 4)[0])), Some(Index::new(1)));
+}
+
+/// Returns a follower with two requests in flight, for tickets 7 and 8, and those requests.
+fn follower_with_two_requests() -> (Bench, [Message; 2]) {
+    let mut follower = Bench::with_log(3, 1, &[1]);
+    follower.hears(2, 1, append(at(1, 1), &[], 1));
+    let first = read(&mut follower, ReadMode::Linearizable, 7).remove(0);
+    assert!(read(&mut follower, ReadMode::Linearizable, 8).is_empty(), "the second read pauses");
+    let second = follower.times_out().remove(0);
+    (follower, [first, second])
+}
+
+fn respond(follower: &mut Bench, request: &Message, index: Option<u64>) {
+    let Body::ReadIndex(asked) = &request.body else { panic!("not a read: {request:?}") };
+    let response = ReadIndexResponse { batch: asked.batch, index: index.map(Index::new) };
+    follower.hears_answer(request, Body::ReadIndexResponse(response));
+}
+
+/// A read index says nothing about reads that arrived after it was requested, even if the network
+/// delivers it twice.
+#[test]
+fn s6_4_a_read_index_serves_no_later_read() {
+    let (mut follower, [first, _]) = follower_with_two_requests();
+    respond(&mut follower, &first, Some(1));
+    respond(&mut follower, &first, Some(1));
+    assert_eq!((ready(&follower, 7), ready(&follower, 8)), (Some(1), None));
+}
+
+/// When both requests are lost, the follower retries only the newer one, which serves both reads.
+#[test]
+fn s6_4_one_retry_serves_all_batches() {
+    let (mut follower, [_, second]) = follower_with_two_requests();
+    assert_eq!(follower.times_out(), std::slice::from_ref(&second));
+    respond(&mut follower, &second, Some(1));
+    assert_eq!((ready(&follower, 7), ready(&follower, 8)), (Some(1), Some(1)));
+}
+
+/// A leader that refuses one batch may still be confirming an earlier one.
+#[test]
+fn s6_4_a_refusal_fails_only_its_own_batch() {
+    let (mut follower, [first, second]) = follower_with_two_requests();
+    respond(&mut follower, &second, None);
+    respond(&mut follower, &first, Some(1));
+    let failed = Notice::ReadFailed { ticket: Ticket::new(8), error: ReadError::LeaderChanged };
+    assert!(follower.notices.contains(&failed), "{:?}", follower.notices);
+    assert_eq!((ready(&follower, 7), ready(&follower, 8)), (Some(1), None));
+}
+
+/// A bounded read counts the age of an index from that index's own request, not from a later one.
+#[test]
+fn s6_4_a_read_index_is_as_old_as_its_request() {
+    let (mut follower, [first, _]) = follower_with_two_requests();
+    respond(&mut follower, &first, Some(1));
+    read(&mut follower, ReadMode::Bounded { age_max: Duration::from_millis(1) }, 9);
+    assert_eq!(ready(&follower, 9), None, "the first request was sent 2 ms ago");
 }
 
 /// The index in the answer to a follower's read, if there is one among these messages.

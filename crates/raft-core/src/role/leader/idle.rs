@@ -84,7 +84,7 @@ impl Leader {
     pub(super) fn is_busy(&self, state: &ServerState) -> bool {
         let last = state.log.last().index;
         state.commit_index() < last
-            || self.reads.want_round()
+            || self.reads.has_waiting()
             || self.transfer.is_some()
             || !state.is_fit_to_lead()
             || state.has_promotions()

@@ -3,7 +3,7 @@
 //! 1. A read waits until an entry of this leader's term is committed, because only then is its
 //!    commit index known to be the newest.
 //! 2. All waiting reads share the next round: they note the commit index, then a heartbeat round
-//!    begins.
+//!    begins. That round may overlap earlier ones (see `read_spacing.rs`).
 //! 3. A quorum of echoes of that round, or of a later one, proves that no other node led when the
 //!    round began. Rounds are numbered by the leader, so a late answer confirms no newer read.
 //!
@@ -13,7 +13,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 
-use crate::{Epoch, Index, NodeId, Round, Ticket};
+use crate::role::read_spacing::Unconfirmed;
+use crate::{Epoch, Index, NodeId, Round, Ticket, Time};
 
 /// The caller of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,13 +29,24 @@ pub(crate) enum Reader {
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Reads {
     waiting: Vec<Reader>,
-    rounds: VecDeque<(Round, Index, Vec<Reader>)>,
+    /// The batches whose rounds are unconfirmed, oldest first.
+    in_flight: VecDeque<Batch>,
     count: usize,
 }
 
-/// The maximum number of unconfirmed rounds for reads. With two, a new round can begin while one is
-/// under way.
-const ROUNDS_MAX: usize = 2;
+/// Reads that share one round.
+#[derive(Clone, Debug, Hash)]
+struct Batch {
+    round: Round,
+    started_at: Time,
+    /// The commit index when the round began.
+    index: Index,
+    readers: Vec<Reader>,
+}
+
+/// This many rounds can be in flight before the next one has to pause. With two, the leader can
+/// start a round while the followers respond to the previous one, even on a fast network.
+const ROUNDS_WITHOUT_PAUSE: usize = 2;
 
 impl Reads {
     /// How many reads wait.
@@ -47,24 +59,38 @@ impl Reads {
         self.count += 1;
     }
 
-    /// Whether a round would serve reads that no round serves yet.
-    pub(crate) fn want_round(&self) -> bool {
-        !self.waiting.is_empty() && self.rounds.len() < ROUNDS_MAX
+    /// Whether there are reads that no round serves yet.
+    pub(crate) const fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Whether a round should begin for the waiting reads.
+    pub(crate) fn want_round(&self, now: Time) -> bool {
+        self.has_waiting() && self.paused_until().is_none_or(|until| now >= until)
+    }
+
+    /// When the waiting reads get their round, if earlier rounds are holding them back.
+    pub(crate) fn paused_until(&self) -> Option<Time> {
+        if !self.has_waiting() || self.in_flight.len() < ROUNDS_WITHOUT_PAUSE {
+            return None;
+        }
+        let oldest = self.in_flight.front()?.started_at;
+        let newest = self.in_flight.back()?.started_at;
+        Some(Unconfirmed { oldest, newest }.next_start())
     }
 
     /// Assigns the waiting reads to a round that begins now. They get this index once the round is
     /// confirmed.
-    pub(crate) fn attach(&mut self, round: Round, commit_index: Index) {
-        if !self.waiting.is_empty() {
-            self.rounds.push_back((round, commit_index, mem::take(&mut self.waiting)));
-        }
+    pub(crate) fn attach(&mut self, now: Time, round: Round, index: Index) {
+        let readers = mem::take(&mut self.waiting);
+        self.in_flight.push_back(Batch { round, started_at: now, index, readers });
     }
 
     /// Takes the reads that are confirmed now that a quorum has echoed this round.
     pub(crate) fn confirmed(&mut self, round: Round) -> Vec<(Reader, Index)> {
         let mut ready = Vec::new();
-        while self.rounds.front().is_some_and(|(begun, _, _)| *begun <= round) {
-            let (_, index, readers) = self.rounds.pop_front().expect("it has a first round");
+        while self.in_flight.front().is_some_and(|batch| batch.round <= round) {
+            let Batch { index, readers, .. } = self.in_flight.pop_front().expect("it has a batch");
             self.count -= readers.len();
             ready.extend(readers.into_iter().map(|reader| (reader, index)));
         }
@@ -74,7 +100,7 @@ impl Reads {
     /// Takes all reads, when leadership ends.
     pub(crate) fn abandon(&mut self) -> Vec<Reader> {
         self.count = 0;
-        let begun = mem::take(&mut self.rounds).into_iter().flat_map(|(_, _, readers)| readers);
+        let begun = mem::take(&mut self.in_flight).into_iter().flat_map(|batch| batch.readers);
         begun.chain(mem::take(&mut self.waiting)).collect()
     }
 }
