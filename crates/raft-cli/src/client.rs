@@ -2,9 +2,9 @@
 //!
 //! * A read tries the next endpoint if this one cannot be reached, does not answer or is
 //!   `Unavailable`.
-//! * A write tries the next endpoint only if no connection to this one was established. Once a
-//!   request may have left this machine, it is not repeated: the user decides whether repeating a
-//!   write is safe.
+//! * A write tries the next endpoint only if no connection to this one was established, or if the
+//!   member refused it with `no leader`. A write that may have been applied is not repeated: the
+//!   user decides whether repeating it is safe.
 //! * With a user name, the client first requests a token. If the server answers that the token has
 //!   expired or that users have changed, the call was not executed, and is repeated with a new
 //!   token.
@@ -150,7 +150,7 @@ impl Client {
         Err(CallError { effect: Effect::Read, attempts })
     }
 
-    /// Calls the first endpoint that can be reached, once.
+    /// Calls the first endpoint that accepts the call, once.
     pub(crate) async fn write<T>(
         &self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
@@ -158,7 +158,7 @@ impl Client {
         self.once(Effect::Write, call).await
     }
 
-    /// Calls the first endpoint that can be reached, once, to change the cluster itself.
+    /// Calls the first endpoint that accepts the call, once, to change the cluster itself.
     pub(crate) async fn change<T>(
         &self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
@@ -166,7 +166,7 @@ impl Client {
         self.once(Effect::Change, call).await
     }
 
-    /// Calls the first endpoint that can be reached, once, to change users and roles.
+    /// Calls the first endpoint that accepts the call, once, to change users and roles.
     pub(crate) async fn change_users<T>(
         &self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
@@ -180,47 +180,45 @@ impl Client {
         call: impl AsyncFn(Connection) -> Result<T, Status>,
     ) -> Result<T, CallError> {
         let budget = TimeBudget::new(self);
-        let Reached { endpoint, connection, mut attempts } = self.reach(&budget, effect).await?;
-        self.call_renewing_token(connection, budget.left(), &call).await.map_err(|failure| {
-            attempts.push((endpoint, failure));
-            CallError { effect, attempts }
-        })
+        let limited = async |to| self.call_renewing_token(to, budget.left(), &call).await;
+        self.until_accepted(&budget, effect, limited).await
     }
 
-    /// Calls the first endpoint that can be reached, and waits for its answer as long as it takes.
-    /// For calls that may be repeated.
+    /// Calls the first endpoint that accepts the call, and waits for its answer as long as it
+    /// takes. For calls that may be repeated.
     pub(crate) async fn wait<T>(
         &self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
     ) -> Result<T, CallError> {
-        let Reached { endpoint, connection, .. } =
-            self.reach(&TimeBudget::new(self), Effect::Read).await?;
-        self.call_renewing_token(connection, Duration::MAX, &call).await.map_err(|failure| {
-            let attempts = vec![(endpoint, failure)];
-            CallError { effect: Effect::Read, attempts }
-        })
+        let unlimited = async |to| self.call_renewing_token(to, Duration::MAX, &call).await;
+        self.until_accepted(&TimeBudget::new(self), Effect::Read, unlimited).await
     }
 
     /// A connection to the first endpoint that can be reached, for many calls.
     pub(crate) async fn connection(&self) -> Result<Connection, CallError> {
-        Ok(self.reach(&TimeBudget::new(self), Effect::Read).await?.connection)
+        let connected = async |to| Ok(to);
+        self.until_accepted(&TimeBudget::new(self), Effect::Read, connected).await
     }
 
-    /// Connects to one endpoint after the other until a connection is established.
-    async fn reach(&self, budget: &TimeBudget, effect: Effect) -> Result<Reached, CallError> {
+    /// Tries one endpoint after the other, for as long as the call has certainly had no effect.
+    async fn until_accepted<T>(
+        &self,
+        budget: &TimeBudget,
+        effect: Effect,
+        call: impl AsyncFn(Connection) -> Result<T, Failure>,
+    ) -> Result<T, CallError> {
         let mut attempts = Vec::new();
         for (number, endpoint) in self.endpoints.iter().enumerate() {
-            match self.connect(endpoint, budget.share(number)).await {
-                Ok(connection) => {
-                    return Ok(Reached { endpoint: endpoint.clone(), connection, attempts });
-                }
-                Err(failure) => {
-                    let is_settled = !failure.is_worth_another_endpoint();
-                    attempts.push((endpoint.clone(), failure));
-                    if is_settled {
-                        break;
-                    }
-                }
+            let (is_settled, failure) = match self.connect(endpoint, budget.share(number)).await {
+                Ok(connection) => match call(connection).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(failure) => (!failure.is_no_leader(), failure),
+                },
+                Err(failure) => (!failure.is_worth_another_endpoint(), failure),
+            };
+            attempts.push((endpoint.clone(), failure));
+            if is_settled {
+                break;
             }
         }
         Err(CallError { effect, attempts })
@@ -306,13 +304,6 @@ impl Client {
             None => Ok(connection),
         }
     }
-}
-
-/// The first endpoint that could be reached, after those that could not.
-struct Reached {
-    endpoint: Endpoint,
-    connection: Connection,
-    attempts: Vec<(Endpoint, Failure)>,
 }
 
 /// The result of a call to one of several endpoints.

@@ -231,7 +231,7 @@ impl CallError {
     }
 
     /// The end of the message, which says whether a write was applied. Only the last attempt
-    /// matters, because nothing was sent to the endpoints before it.
+    /// matters, because the attempts before it had no effect.
     fn outcome_hint(&self) -> &'static str {
         if self.status().is_some_and(|status| status.message().contains(APPLIED)) {
             return "";
@@ -314,6 +314,12 @@ impl Failure {
                 status.code() == Code::Unavailable || status.source().is_some() || is_corrupt
             }
         }
+    }
+
+    /// Whether the member refused the call because it has no leader, so that nothing was applied.
+    pub(crate) fn is_no_leader(&self) -> bool {
+        let Self::Status(status) = self else { return false };
+        EtcdError::from_status(status) == Some(EtcdError::NoLeader)
     }
 
     /// Whether the call was not executed and may succeed with a new token, as in etcd's Go client.

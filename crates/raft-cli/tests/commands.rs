@@ -400,7 +400,7 @@ async fn a_read_that_is_answered_with_an_error_has_its_answer() {
 }
 
 #[tokio::test]
-async fn a_write_goes_on_to_the_next_endpoint_only_if_there_is_no_connection() {
+async fn a_write_goes_on_to_the_next_endpoint_if_there_is_no_connection() {
     let (_socket, away) = refusing();
     let well = Server::start().await;
     let never = Server::start().await;
@@ -409,6 +409,19 @@ async fn a_write_goes_on_to_the_next_endpoint_only_if_there_is_no_connection() {
     assert_eq!((ended.code, &ended.stdout[..]), (0, "OK\n"), "{}", ended.stderr);
     assert_eq!(well.received(), [Received::Put(put_of("k", "v"))]);
     assert_eq!(never.received(), []);
+}
+
+#[tokio::test]
+async fn a_write_goes_on_to_the_next_endpoint_if_a_member_has_no_leader() {
+    let isolated = Server::start().await.with_fault(Fault::Refuse(EtcdError::NoLeader.into()));
+    let well = Server::start().await;
+    let ended = run_at(&[&isolated.endpoint(), &well.endpoint()], &["put", "k", "v"]).await;
+    assert_eq!((ended.code, &ended.stdout[..]), (0, "OK\n"), "{}", ended.stderr);
+    assert_eq!(well.received(), [Received::Put(put_of("k", "v"))]);
+
+    let ended = run_at(&[&isolated.endpoint()], &["put", "k", "v"]).await;
+    let end = "etcdserver: no leader (Unavailable); the write was not applied\n";
+    assert!(ended.stderr.ends_with(end), "{}", ended.stderr);
 }
 
 #[tokio::test]
