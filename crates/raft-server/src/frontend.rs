@@ -14,5 +14,6 @@ pub(crate) mod http2;
 pub(crate) mod listener;
 pub mod metered_io;
 pub mod probes;
+mod refused_calls;
 pub(crate) mod router;
 pub mod worker_pool;

@@ -19,6 +19,7 @@ mod fixtures;
 pub(crate) mod freshness;
 pub(crate) mod gauges;
 pub(crate) mod incremental_snapshots;
+pub(crate) mod isolation;
 pub mod join;
 pub(crate) mod lease_ticker;
 mod list;
@@ -157,11 +158,12 @@ impl Member {
         self.must_have_right_data()
     }
 
-    /// Refuses a write that cannot succeed here. Nothing was proposed yet, so both errors say that
+    /// Refuses a write that cannot succeed here. Nothing was proposed yet, so each error says that
     /// it was not applied.
     pub(crate) fn must_take_writes(&self) -> Result<(), EtcdError> {
         self.must_not_be_excluded().map_err(|_| EtcdError::NoLeader)?;
-        self.must_not_be_corrupt()
+        self.must_not_be_corrupt()?;
+        self.log.must_not_be_isolated()
     }
 
     /// Refuses reads while the data of this member is known to differ from that of the others.
@@ -226,7 +228,7 @@ impl Member {
             let slept_at = Instant::now();
             sleep(timeout).await;
             // After a long pause between two checks, the time without a leader is unknown.
-            if self.leader() != 0 || slept_at.elapsed() > 2 * timeout {
+            if self.has_usable_leader() || slept_at.elapsed() > 2 * timeout {
                 had_leader_at = Instant::now();
             }
         }
@@ -239,8 +241,12 @@ impl Member {
     ///
     /// Clients retry other calls, but they give up a stream that is refused. A new stream therefore
     /// waits as long as an open one would ([`lost_leader`](Self::lost_leader)), unless this member
-    /// has been cut off for that long already. It gets no response while it waits.
+    /// has been cut off for that long already. It gets no response while it waits. An isolated
+    /// member doesn't wait at all.
     pub(crate) async fn must_have_leader(&self, is_stream: bool) -> Result<(), Status> {
+        if self.log.is_isolated() {
+            return Err(self.no_leader());
+        }
         if self.leader() != 0 {
             return Ok(());
         }
@@ -254,6 +260,11 @@ impl Member {
         let timeouts = if is_patient { STREAM_TIMEOUTS } else { 1 };
         let led = timeout(timeouts * self.config.election_timeout, led).await;
         if matches!(led, Ok(Ok(_))) { Ok(()) } else { Err(self.no_leader()) }
+    }
+
+    /// Whether this member knows a leader, and hasn't given up on reaching it.
+    pub(crate) fn has_usable_leader(&self) -> bool {
+        self.leader() != 0 && !self.log.is_isolated()
     }
 
     fn no_leader(&self) -> Status {

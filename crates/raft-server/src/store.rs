@@ -5,6 +5,7 @@
 
 pub(crate) mod auto_compaction;
 pub(crate) mod handover;
+pub(crate) mod isolation;
 pub(crate) mod overtaken;
 pub mod proposer;
 pub mod protobuf;

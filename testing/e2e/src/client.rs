@@ -202,6 +202,14 @@ impl Client {
         Self { channel, token: None, needs_leader: false }
     }
 
+    /// A client that introduces itself as Go's gRPC library. Unlike that library, it never retries.
+    pub fn posing_as_go(url: &str) -> Self {
+        let endpoint = Endpoint::from_shared(url.to_owned()).expect("a test writes right URLs");
+        let endpoint = endpoint.user_agent("grpc-go/1.83.2").expect("it is a valid header");
+        let channel = endpoint.tcp_nodelay(true).timeout(CALL_TIME_MAX).connect_lazy();
+        Self { channel, token: None, needs_leader: false }
+    }
+
     /// Returns a client on the same connection that sends this token.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {

@@ -43,6 +43,7 @@ use crate::member::corruption_check::compare_data;
 use crate::member::fitness::{Fitness, Reason, lead_only_while_applying};
 use crate::member::freshness::{CatchUp, follow_cluster};
 use crate::member::incremental_snapshots;
+use crate::member::isolation::{isolation_for, track_isolation};
 use crate::member::join::MemberIdentity;
 use crate::member::lease_ticker::{RENEWALS_AT_LEADER_MAX, tick_leases};
 use crate::member::marker::{self, Marker};
@@ -234,6 +235,7 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(ask_until_led(Arc::clone(member)));
     background.spawn(call_outsiders(Arc::clone(member)));
     background.spawn(follow_cluster(Arc::clone(member)));
+    background.spawn(track_isolation(Arc::clone(member)));
     background.spawn(trouble::log_troubles(Arc::clone(member)));
     background.spawn(announce_when_ready(Arc::clone(member)));
     background.spawn(tick_leases(Arc::clone(member)));
@@ -386,7 +388,8 @@ fn start_node(
     let fitness = Fitness::default();
     fitness.set(&raft, Reason::Corrupt, corrupt.is_set());
     let catch_up = CatchUp::new(Marker::read(&config.data_dir, marker::CAUGHT_UP));
-    let log = Proposer { raft: raft.clone(), metrics: Arc::clone(&metrics) };
+    let isolation = Arc::new(isolation_for(&config));
+    let log = Proposer { raft: raft.clone(), metrics: Arc::clone(&metrics), isolation };
     let users = Users {
         log: log.clone(),
         store: store.clone(),

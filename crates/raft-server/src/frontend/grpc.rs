@@ -239,6 +239,7 @@ impl Services {
         match answer {
             Reply::Message(message) => Response::new(Body::new(Full::from(message))),
             Reply::Http(answer) => answer,
+            Reply::Refused => Status::from(EtcdError::NoLeader).into_http(),
         }
     }
 

@@ -205,7 +205,7 @@ impl Member {
         trouble::refusal(self).is_some()
     }
 
-    fn is_fetching_snapshot(&self) -> bool {
+    pub(super) fn is_fetching_snapshot(&self) -> bool {
         self.raft.metrics().network().snapshots.fetching() > 0
     }
 }
@@ -245,7 +245,7 @@ async fn confirm(member: &Arc<Member>) -> u64 {
             sleep(member.config.heartbeat_interval).await;
             continue;
         }
-        dismiss_refusals(member);
+        record_confirmed_read(member);
         if member.catch_up.since_start.set(()).is_ok() && !member.catch_up.once.is_set() {
             member.catch_up.once.set(true).await;
         }
@@ -255,8 +255,10 @@ async fn confirm(member: &Arc<Member>) -> u64 {
     }
 }
 
-/// Notes that a leader has just served this member, so earlier refusals of its disk are outdated.
-fn dismiss_refusals(member: &Member) {
+/// Notes that a leader has just served this member. So the member isn't isolated, and earlier
+/// refusals of its disk are outdated.
+fn record_confirmed_read(member: &Member) {
+    member.log.isolation.confirm();
     let dismissed = DismissedRefusals::all_in(&member.raft.metrics().network());
     *member.catch_up.dismissed_refusals.lock() = dismissed;
 }
@@ -277,6 +279,9 @@ async fn publish_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert
             Freshness::Excluded
         } else if !has_caught_up {
             Freshness::Empty
+        } else if member.log.is_isolated() {
+            // A member that the leader can't hear still gets entries, so it's never quiet.
+            Freshness::CutOff
         } else if last.0 < member.raft.commit_index() || member.is_fetching_snapshot() {
             Freshness::Behind
         } else if is_quiet {
@@ -301,7 +306,7 @@ async fn falls_behind(member: &Member) {
             return;
         }
         // A peer that is behind may have refused this member again, and gone down since.
-        dismiss_refusals(member);
+        record_confirmed_read(member);
     }
 }
 

@@ -8,6 +8,7 @@ use raft_api::tonic::Status;
 use raft_kv::{Response, decode_answer};
 use raft_runtime::{Consistency, Outcome, Raft, ReadError, WriteError};
 
+use crate::store::isolation::Isolation;
 use crate::store::protobuf;
 use crate::telemetry::metrics::Metrics;
 
@@ -17,6 +18,7 @@ use crate::telemetry::metrics::Metrics;
 pub struct Proposer {
     pub(crate) raft: Raft,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) isolation: Arc<Isolation>,
 }
 
 /// An alias for [`Proposer`], kept for compatibility with version 0.1.
@@ -31,12 +33,14 @@ impl Proposer {
     /// Returns an etcd status code and message. If [`EtcdError::is_ambiguous`] is true for the
     /// error, the command may or may not have been applied.
     pub async fn propose(&self, command: impl Into<Bytes>) -> Result<Response, Status> {
+        self.must_not_be_isolated()?;
         let answer = self.raft.try_propose(command).await.map_err(|error| write_refused(&error))?;
         decode(&answer)
     }
 
     /// Waits until a read from the local store would be linearizable.
     pub async fn linearizable(&self) -> Result<(), Status> {
+        self.must_not_be_isolated().inspect_err(|_| self.metrics.read_indexes_failed.inc())?;
         match self.raft.barrier(Consistency::Linearizable).await {
             Ok(_) => Ok(()),
             Err(error) => {
@@ -47,6 +51,17 @@ impl Proposer {
                 Err(read_refused(&error))
             }
         }
+    }
+
+    /// Whether this member has stopped waiting for a quorum. See [`Isolation`].
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.isolation.is_isolated(|| self.raft.leader())
+    }
+
+    /// Refuses work that needs a quorum while this member is isolated. Call this before proposing,
+    /// because the error tells the client that nothing was applied.
+    pub(crate) fn must_not_be_isolated(&self) -> Result<(), EtcdError> {
+        if self.is_isolated() { Err(EtcdError::NoLeader) } else { Ok(()) }
     }
 }
 

@@ -31,6 +31,7 @@ mod foreign;
 mod identity;
 mod incremental_snapshots;
 mod installers;
+mod isolation;
 mod json;
 mod kv;
 mod kv_errors;

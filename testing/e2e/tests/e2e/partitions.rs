@@ -105,6 +105,8 @@ async fn a_leader_that_cannot_receive_steps_down() {
     let unheard = unheard.stop().await;
     cluster.network().heal();
     cluster.leader().await;
+    let client = cluster.client(deaf);
+    eventually("the old leader reaches a quorum again", || client.read("nothing")).await;
     let heard = heard.stop().await;
     heard.check(&cluster.client(deaf)).await;
     let report = unheard.check(&cluster.client(deaf)).await;
@@ -130,5 +132,7 @@ async fn a_follower_that_cannot_send_does_not_disturb_the_others() {
     assert_eq!(during, before, "an election took place");
     cluster.network().heal();
     let history = load.stop().await;
+    let client = cluster.client(mute);
+    eventually("the follower reaches a quorum again", || client.read("nothing")).await;
     history.check(&cluster.client(mute)).await;
 }
