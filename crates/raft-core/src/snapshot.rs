@@ -83,6 +83,17 @@ pub trait ChunkSink: Send {
     /// therefore resumes where it stopped.
     fn wanted(&self) -> Option<u32>;
 
+    /// Returns the first missing chunk after chunk `number`, or `None` if the sink doesn't know of
+    /// one yet.
+    ///
+    /// A transport uses this method to request several chunks without waiting for each response.
+    /// For example, if chunks 2, 5, and 6 are missing, [`wanted`](Self::wanted) returns 2,
+    /// `wanted_after(2)` returns 5, and `wanted_after(5)` returns 6. The default returns `None`, so
+    /// that the transport requests one chunk at a time.
+    fn wanted_after(&self, _number: u32) -> Option<u32> {
+        None
+    }
+
     /// Stores a chunk. Duplicates are ignored.
     ///
     /// # Errors

@@ -1,12 +1,21 @@
-//! The loop of a fetch: requests one chunk after the other until the sink wants no more.
+//! The loop of a fetch: requests chunks until the sink wants no more.
+//!
+//! Waiting for each chunk before requesting the next one would move only 1 MiB per round trip. So
+//! the loop keeps several requests under way, as many as the source's *window* allows. For example,
+//! with a window of three, it requests chunks 1, 2, and 3, and then chunk 4 as soon as it has
+//! stored chunk 1. If chunk 2 arrives corrupted, the loop requests it again after chunk 4. The loop
+//! takes one response at a time, so the other chunks wait at the source or in the socket.
 //!
 //! * The sink determines the missing chunks, so a fetch can continue an interrupted one.
 //! * The sink is always closed exactly once, by [`OpenSink`].
 //! * Sinks may block, so they are called on blocking threads.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::iter::successors;
 use std::panic::resume_unwind;
 
+use crc_fast::crc32_iscsi;
 use raft_core::{Chunk, ChunkSink, FetchOutcome, SnapshotError};
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -27,10 +36,19 @@ const ATTEMPTS_MAX: u32 = 4;
 
 /// The source of the chunks of one fetch.
 pub(crate) trait ChunkSource: Send {
-    /// Requests a chunk. If the future is dropped, the source is not used again.
+    /// Returns how many requests may be under way, which is at least one.
+    fn window(&self) -> usize {
+        1
+    }
+
+    /// Sends the requests in `new_requests`, and then waits for chunk `number`, which is the oldest
+    /// request under way. If the window is always one, `new_requests` holds just `number`.
+    ///
+    /// If the future is dropped, the source is not used again.
     fn request_chunk(
         &mut self,
         number: u32,
+        new_requests: &[u32],
     ) -> impl Future<Output = Result<Chunk, ChunkError>> + Send;
 
     /// Called when a chunk was damaged; it will be requested again.
@@ -90,13 +108,13 @@ impl OpenSink {
         Self(Some(sink))
     }
 
-    /// Passes a chunk, if there is one, and returns the number of the next one. Blocking.
-    fn step(&mut self, chunk: Option<Chunk>) -> Result<Option<u32>, SnapshotError> {
+    /// Passes a chunk, if there is one, and returns the first `window` missing chunks. Blocking.
+    fn step(&mut self, chunk: Option<Chunk>, window: usize) -> Result<Vec<u32>, SnapshotError> {
         let sink = self.0.as_mut().expect("it is open until it is closed");
         if let Some(chunk) = chunk {
             sink.accept(chunk)?;
         }
-        Ok(sink.wanted())
+        Ok(successors(sink.wanted(), |number| sink.wanted_after(*number)).take(window).collect())
     }
 
     /// Closes the sink. Blocking.
@@ -158,43 +176,90 @@ async fn fetch_chunks(
     hung_up: impl Future<Output = &'static str> + Send,
 ) -> Option<(OpenSink, FetchEnd)> {
     tokio::pin!(hung_up);
-    let (mut chunk, mut last, mut attempts) = (None, None, 0);
+    let (mut chunk, mut requests) = (None, Requests::default());
     loop {
+        let window = source.window();
         let (back, step) = blocking(move || {
-            let step = sink.step(chunk);
+            let step = sink.step(chunk, window);
             (sink, step)
         })
         .await?;
         sink = back;
-        let number = match step {
-            Ok(Some(number)) => number,
-            Ok(None) => return Some((sink, FetchEnd::new(FetchOutcome::Complete))),
-            Err(error) => return Some((sink, FetchEnd::new(FetchOutcome::Failed(error)))),
+        let turn = match step {
+            Ok(wanted) if wanted.is_empty() => Err(FetchEnd::new(FetchOutcome::Complete)),
+            Ok(wanted) => requests.next_turn(&wanted, window),
+            Err(error) => Err(FetchEnd::new(FetchOutcome::Failed(error))),
         };
-        attempts = if last == Some(number) { attempts } else { 0 };
-        last = Some(number);
-        let arrived = loop {
-            if attempts == ATTEMPTS_MAX {
-                let why = format!("cannot fetch chunk {number} after {attempts} attempts");
-                return Some((sink, FetchEnd::broken(why)));
-            }
-            attempts += 1;
-            let response = tokio::select! {
-                biased;
-                why = &mut hung_up => Err(ChunkError::Broken(why.to_owned())),
-                response = source.request_chunk(number) => response,
-            };
-            match response {
-                Ok(arrived) if arrived.number == number && arrived.verify() => break arrived,
-                Ok(_) => source.record_damaged(),
-                Err(ChunkError::Gone) => return Some((sink, FetchEnd::new(FetchOutcome::Gone))),
-                Err(ChunkError::Busy) => return Some((sink, FetchEnd::broken(BUSY))),
-                Err(ChunkError::Broken(why)) => return Some((sink, FetchEnd::broken(why))),
-            }
+        let Turn { number, new_requests } = match turn {
+            Ok(turn) => turn,
+            Err(ending) => return Some((sink, ending)),
         };
-        source.record_received(arrived.bytes.len() as u64);
-        chunk = Some(arrived);
+        let response = tokio::select! {
+            biased;
+            why = &mut hung_up => Err(ChunkError::Broken(why.to_owned())),
+            response = source.request_chunk(number, &new_requests) => response,
+        };
+        chunk = match response {
+            Ok(arrived) if arrived.number == number && is_intact(&arrived) => {
+                source.record_received(arrived.bytes.len() as u64);
+                Some(arrived)
+            }
+            Ok(_) => {
+                source.record_damaged();
+                None
+            }
+            Err(ChunkError::Gone) => return Some((sink, FetchEnd::new(FetchOutcome::Gone))),
+            Err(ChunkError::Busy) => return Some((sink, FetchEnd::broken(BUSY))),
+            Err(ChunkError::Broken(why)) => return Some((sink, FetchEnd::broken(why))),
+        };
     }
+}
+
+/// The requests of one fetch.
+#[derive(Default)]
+struct Requests {
+    /// The chunks that were requested and haven't arrived, oldest first. A source responds in this
+    /// order.
+    under_way: VecDeque<u32>,
+    /// How often each chunk that the sink still wants was requested.
+    attempts: BTreeMap<u32, u32>,
+}
+
+/// What a fetch does next: it sends `new_requests` and then waits for chunk `number`.
+#[derive(Debug, PartialEq, Eq)]
+struct Turn {
+    number: u32,
+    new_requests: Vec<u32>,
+}
+
+impl Requests {
+    /// Fills the window from `wanted`, which must not be empty. Ends the fetch if a chunk has used
+    /// up its attempts.
+    fn next_turn(&mut self, wanted: &[u32], window: usize) -> Result<Turn, FetchEnd> {
+        self.attempts.retain(|number, _| wanted.contains(number));
+        let mut new_requests = Vec::new();
+        for &number in wanted {
+            if self.under_way.len() >= window || self.under_way.contains(&number) {
+                continue;
+            }
+            let attempts = self.attempts.entry(number).or_default();
+            if *attempts == ATTEMPTS_MAX {
+                let why = format!("cannot fetch chunk {number} after {attempts} attempts");
+                return Err(FetchEnd::broken(why));
+            }
+            *attempts += 1;
+            self.under_way.push_back(number);
+            new_requests.push(number);
+        }
+        let number = self.under_way.pop_front().expect("a window has room for one wanted chunk");
+        Ok(Turn { number, new_requests })
+    }
+}
+
+/// Like [`Chunk::verify`], but with the checksum instructions of the CPU, because the thread that
+/// runs a fetch also handles messages.
+fn is_intact(chunk: &Chunk) -> bool {
+    crc32_iscsi(&chunk.bytes) == chunk.checksum.get()
 }
 
 /// Runs blocking work on a blocking thread. `None` if the runtime is shutting down. Panics are
@@ -251,7 +316,7 @@ mod tests {
     }
 
     impl ChunkSource for Source {
-        async fn request_chunk(&mut self, number: u32) -> Result<Chunk, ChunkError> {
+        async fn request_chunk(&mut self, number: u32, _: &[u32]) -> Result<Chunk, ChunkError> {
             if !self.gives {
                 std::future::pending::<()>().await;
             }
@@ -267,6 +332,23 @@ mod tests {
 
     async fn run_to_the_end(sink: OpenSink, source: Source) {
         run(sink, source, std::future::pending(), |_| ()).await;
+    }
+
+    #[test]
+    fn requests_fill_the_window_and_are_repeated_only_after_their_response() {
+        let mut requests = Requests::default();
+        let turn = |number, new: &[u32]| Ok(Turn { number, new_requests: new.to_vec() });
+        assert_eq!(requests.next_turn(&[1, 2, 5], 3), turn(1, &[1, 2, 5]));
+        assert_eq!(requests.next_turn(&[2, 5, 6], 3), turn(2, &[6]));
+        // Chunk 2 was corrupted, so the sink still wants it.
+        assert_eq!(requests.next_turn(&[2, 5, 6], 3), turn(5, &[2]));
+        // The window has shrunk, and the requests under way have to drain first.
+        assert_eq!(requests.next_turn(&[2], 1), turn(6, &[]));
+        assert_eq!(requests.next_turn(&[2], 1), turn(2, &[]));
+        // The attempts add up although other chunks have arrived between them.
+        assert_eq!(requests.next_turn(&[2], 1), turn(2, &[2]));
+        assert_eq!(requests.next_turn(&[2], 1), turn(2, &[2]));
+        assert!(requests.next_turn(&[2], 1).is_err());
     }
 
     /// A fetch ends if the sink wants the same chunk again and again.

@@ -20,6 +20,7 @@ mod backoff;
 mod dial;
 mod failures;
 mod fetch_client;
+mod fetch_window;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod guest;
@@ -34,6 +35,8 @@ mod queue;
 mod request;
 mod rpc;
 mod security;
+#[cfg(target_os = "linux")]
+mod send_buffer;
 mod snapshot_server;
 mod warn_limiter;
 mod writer;

@@ -76,8 +76,9 @@ pub trait Transport: Send + Sync + 'static {
     /// go to the sink `into`, which is called on threads that may block, one call at a time.
     ///
     /// The transport requests each chunk that the sink [wants](ChunkSink::wanted), until the sink
-    /// wants no more. A corrupted chunk is requested again, a limited number of times. Finally, the
-    /// sink is [closed](ChunkSink::close) exactly once, with one of these outcomes:
+    /// wants no more. It may also request [later chunks](ChunkSink::wanted_after) in advance. A
+    /// corrupted chunk is requested again, a limited number of times. Finally, the sink is
+    /// [closed](ChunkSink::close) exactly once, with one of these outcomes:
     ///
     /// * [`Complete`] if the sink wants no more chunks.
     /// * [`Gone`] if the node no longer has the snapshot.

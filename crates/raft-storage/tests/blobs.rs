@@ -162,6 +162,36 @@ fn a_follower_fetches_only_the_blobs_that_it_lacks_wherever_they_are_in_the_stat
 }
 
 #[test]
+fn missing_blobs_can_be_requested_in_advance_and_arrive_in_any_order() {
+    let (node, values) = (Node::default(), numbers(0..40));
+    let ((from, meta), to) = (peer(3, &values), node.start());
+    let mut receiver = to.receive(GROUP, &meta).unwrap();
+    let missing = |receiver: &raft_storage::Receiver| -> Vec<u32> {
+        std::iter::successors(receiver.wanted(), |number| receiver.wanted_after(*number)).collect()
+    };
+    // The manifest names the data, and the data names the blobs.
+    for number in [0, 1] {
+        assert_eq!(missing(&receiver), [number]);
+        receiver.accept(from.chunk(GROUP, meta.id, number).unwrap()).unwrap();
+    }
+    let (even, odd): (Vec<u32>, Vec<u32>) =
+        missing(&receiver).into_iter().partition(|number| number.is_multiple_of(2));
+    assert!(odd.len() > 1);
+    for number in even {
+        receiver.accept(from.chunk(GROUP, meta.id, number).unwrap()).unwrap();
+    }
+    drop(receiver);
+
+    let mut resumed = to.receive(GROUP, &meta).unwrap();
+    assert_eq!(missing(&resumed), odd);
+    for number in odd.into_iter().rev() {
+        resumed.accept(from.chunk(GROUP, meta.id, number).unwrap()).unwrap();
+    }
+    resumed.finish().unwrap();
+    assert_holds(&to, &meta, &values);
+}
+
+#[test]
 fn fetched_blobs_survive_a_break_a_restart_and_a_newer_snapshot() {
     let (node, (from, first)) = (Node::default(), peer(5, &numbers(0..20)));
     let own = record(&node.start(), 2, &[100]).unwrap();

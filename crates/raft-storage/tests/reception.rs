@@ -53,6 +53,19 @@ fn pieces(disk: &MemoryDisk) -> Vec<PathBuf> {
     paths
 }
 
+#[test]
+fn the_manifest_tells_which_chunks_can_be_requested_in_advance() {
+    let (meta, all) = offered();
+    let manager = Arc::new(SnapshotManager::in_memory());
+    let mut receiver = manager.receive(GROUP, &meta).unwrap();
+    assert_eq!(receiver.wanted_after(0), None);
+    receiver.accept(all[0].clone()).unwrap();
+    let later = [0, 1, 2, u32::MAX].map(|number| receiver.wanted_after(number));
+    assert_eq!(later, [Some(1), Some(2), None, None]);
+    receiver.accept(all[2].clone()).unwrap();
+    assert_eq!((receiver.wanted(), receiver.wanted_after(1)), (Some(1), None));
+}
+
 /// The parts of a fetch are removed at the next start if there is a later snapshot; those of one
 /// that may continue are kept, and so are foreign files.
 #[test]

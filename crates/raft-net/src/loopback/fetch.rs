@@ -100,7 +100,7 @@ impl LoopbackChunkSource {
 }
 
 impl ChunkSource for LoopbackChunkSource {
-    async fn request_chunk(&mut self, number: u32) -> Result<Chunk, ChunkError> {
+    async fn request_chunk(&mut self, number: u32, _: &[u32]) -> Result<Chunk, ChunkError> {
         let (group, id, from) = (self.group, self.id, self.from);
         let store = {
             let hub = self.network.hub.lock();

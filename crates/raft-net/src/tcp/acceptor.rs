@@ -86,6 +86,10 @@ async fn handshake(
     let class = match hello.purpose {
         Purpose::Messages(class) => class,
         Purpose::Chunks => {
+            #[cfg(target_os = "linux")]
+            if let Err(error) = super::send_buffer::enlarge(&stream) {
+                tracing::debug!("cannot enlarge the send buffer for {from}: {error}");
+            }
             let (requests, responses) = stream.into_split();
             let transfer = Transfer { local, peer, sender, version };
             return transfer.run(requests, responses, Some(permit)).await;

@@ -11,12 +11,13 @@ use raft_core::{Chunk, GroupId, NodeId, SnapshotId};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::LocalNode;
 use super::dial::{DialError, connect_for};
+use super::fetch_window::FetchWindow;
 use super::handshake::write;
 use super::peer::{DialAddress, Peer};
 use super::rpc::{Calls, Connection};
 use super::security::{ReadHalf, WriteHalf};
+use super::{LocalNode, now};
 use crate::chunk::{ChunkRequest, NoChunk, RESPONSE_BYTES_MAX, Reason, decode_chunk};
 use crate::fetch::{ChunkError, ChunkSource, FetchEnd, OpenSink, bytes_max, run};
 use crate::frame::{Frame, FrameError, FrameReader, Kind, put_frame};
@@ -51,7 +52,9 @@ pub(super) fn begin(
                 () = left => "the node was removed from the peer list",
             }
         };
-        let source = FetchClient { local: Arc::clone(&local), peer, group, id, connection: None };
+        let window = FetchWindow::new(local.config.fetch_idle_max);
+        let source =
+            FetchClient { local: Arc::clone(&local), peer, group, id, connection: None, window };
         let ended = |ending: &FetchEnd| {
             local.snapshots.lock().end(&ending.outcome);
             let me = local.me.peer.node;
@@ -78,6 +81,7 @@ struct FetchClient {
     group: GroupId,
     id: SnapshotId,
     connection: Option<FetchConnection>,
+    window: FetchWindow,
 }
 
 /// A connection with a successful handshake.
@@ -87,7 +91,20 @@ enum FetchConnection {
 }
 
 impl ChunkSource for FetchClient {
-    async fn request_chunk(&mut self, number: u32) -> Result<Chunk, ChunkError> {
+    fn window(&self) -> usize {
+        match self.connection {
+            Some(FetchConnection::Socket { .. }) => self.window.requests_max(),
+            // A call must finish within the timeout, and it occupies one of the source's transfers.
+            // Concurrent calls would slow each other down and crowd out other nodes.
+            Some(FetchConnection::Calls(_)) | None => 1,
+        }
+    }
+
+    async fn request_chunk(
+        &mut self,
+        number: u32,
+        new_requests: &[u32],
+    ) -> Result<Chunk, ChunkError> {
         let Some(peer) = self.peer.clone() else {
             return Err(ChunkError::Broken("the node is not in the peer list".to_owned()));
         };
@@ -97,7 +114,7 @@ impl ChunkSource for FetchClient {
         };
         let request = ChunkRequest { group: self.group, id: self.id, number };
         let idle_max = self.local.config.fetch_idle_max;
-        let response = match connection.exchange(&request, idle_max).await {
+        let response = match connection.exchange(&request, new_requests, idle_max).await {
             Ok(frame) => decode_response(frame, number),
             Err(error) => Err(error),
         };
@@ -128,6 +145,7 @@ impl ChunkSource for FetchClient {
 
     fn record_received(&mut self, bytes: u64) {
         self.local.snapshots.lock().fetched.add(bytes);
+        self.window.record_arrival(now());
     }
 }
 
@@ -191,10 +209,12 @@ impl From<FrameError> for FetchConnectionError {
 }
 
 impl FetchConnection {
-    /// Sends a request and waits for its response, as long as there is progress.
+    /// Sends the new requests, and then waits for the response to `request`, as long as there is
+    /// progress.
     async fn exchange(
         &mut self,
         request: &ChunkRequest,
+        new_requests: &[u32],
         idle_max: Duration,
     ) -> Result<Frame, FetchConnectionError> {
         let bytes_max = bytes_max(request.number) + RESPONSE_BYTES_MAX;
@@ -203,7 +223,13 @@ impl FetchConnection {
             Self::Calls(calls) => return calls.fetch(request, bytes_max, idle_max).await,
         };
         let mut out = BytesMut::new();
-        put_frame(&mut out, Kind::ChunkRequest, version, |out| request.encode(out));
+        for &number in new_requests {
+            let request = ChunkRequest { number, ..*request };
+            put_frame(&mut out, Kind::ChunkRequest, version, |out| request.encode(out));
+        }
+        // The source reads no requests while it's writing a chunk, and we read no chunks during
+        // this write. That can't deadlock, because a full window of requests is less than 1 KiB,
+        // which fits into any socket buffer.
         match timeout(idle_max, write(requests, &out)).await {
             Ok(written) => written.map_err(|error| FetchConnectionError::io(&error))?,
             Err(_) => return Err(FetchConnectionError::silent(idle_max)),

@@ -74,6 +74,15 @@ impl Socket {
         }
     }
 
+    /// The underlying connection, for setting socket options.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        match &self.0 {
+            MaybeTls::Plain(stream) => stream,
+            MaybeTls::Tls(stream) => stream.get_ref().0,
+        }
+    }
+
     pub(crate) fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self.0 {
             MaybeTls::Plain(stream) => {

@@ -6,14 +6,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use raft_core::{
-    Chunk, ChunkSink, ChunkStore, ClusterId, FetchOutcome, GroupId, Incarnation, SnapshotError,
-    SnapshotId,
+    Checksum, Chunk, ChunkSink, ChunkStore, ClusterId, FetchOutcome, GroupId, Incarnation,
+    SnapshotError, SnapshotId,
 };
 use raft_net::{CHUNK_BYTES_MAX, Fault, TcpConfig, TcpTransport, Transport};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::common::{TIMEOUT, eventually, identity, inbox, node, peer_list};
+use crate::common::{Arrivals, TIMEOUT, eventually, identity, inbox, node, peer_list};
 use crate::raw::{
     CHUNK, CHUNK_REQUEST, ENVELOPE, HELLO, Hello, NO_CHUNK, PING, Raw, WELCOME, frame,
 };
@@ -62,6 +62,10 @@ struct Sink(BTreeSet<u32>, Option<oneshot::Sender<FetchOutcome>>);
 impl ChunkSink for Sink {
     fn wanted(&self) -> Option<u32> {
         self.0.first().copied()
+    }
+
+    fn wanted_after(&self, number: u32) -> Option<u32> {
+        self.0.range(number + 1..).next().copied()
     }
 
     fn accept(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
@@ -242,6 +246,73 @@ async fn serve_raw(listener: &tokio::net::TcpListener, id: u8, answer: &[u8]) ->
         raw.write(answer).await;
         return raw;
     }
+}
+
+/// The frame of a chunk whose only byte is `content`. It's intact if that byte is its number.
+fn chunk_frame(number: u8, content: u8) -> Vec<u8> {
+    let checksum = Checksum::of(&[number]).get().to_le_bytes();
+    frame(CHUNK, 1, &[&[number][..], &checksum, &[content]].concat())
+}
+
+/// Starts node 1 with a listener in the place of node 2. The idle timeout is so long that the
+/// window doesn't depend on the speed of the machine.
+async fn patient_fetcher() -> (TcpTransport, Arrivals, tokio::net::TcpListener) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let config = TcpConfig { fetch_idle_max: Duration::from_hours(1), ..TcpConfig::default() };
+    let (one, at_one) = start(1, config);
+    one.set_roster(peer_list(&[(2, &listener.local_addr().unwrap().to_string())]));
+    (one, at_one, listener)
+}
+
+/// The source responds only once all requests of a round trip have arrived, as if it were far away.
+#[tokio::test]
+async fn the_requests_under_way_double_with_each_round_trip() {
+    let (one, _at_one, listener) = patient_fetcher().await;
+    let outcome = fetch(&one, 2, 48);
+    let mut source = serve_raw(&listener, 2, &chunk_frame(0, 0)).await;
+    for round_trip in [1..2, 2..4, 4..8, 8..16, 16..32, 32..48] {
+        for number in round_trip.clone() {
+            assert_eq!(source.frame().await, (CHUNK_REQUEST, request(number)));
+        }
+        for number in round_trip {
+            source.write(&chunk_frame(number, number)).await;
+        }
+    }
+    assert_eq!(end(outcome).await, FetchOutcome::Complete);
+    assert_eq!(one.stats().snapshots.fetched.chunks, 48);
+}
+
+#[tokio::test]
+async fn a_corrupted_chunk_is_requested_again_after_those_under_way() {
+    let (one, _at_one, listener) = patient_fetcher().await;
+    let outcome = fetch(&one, 2, 4);
+    let mut source = serve_raw(&listener, 2, &chunk_frame(0, 0)).await;
+    for (number, content) in [(1, 1), (2, 0xff), (3, 3), (2, 2)] {
+        assert_eq!(source.frame().await, (CHUNK_REQUEST, request(number)));
+        source.write(&chunk_frame(number, content)).await;
+    }
+    assert_eq!(end(outcome).await, FetchOutcome::Complete);
+    let counted = one.stats().snapshots;
+    assert_eq!((counted.fetched.chunks, counted.damaged), (4, 1));
+}
+
+/// A full window of the largest chunks is more than the socket buffers hold at first, so the source
+/// has to wait in its writes while more requests arrive.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_window_of_large_chunks_arrives() {
+    struct Repeated(Chunk);
+
+    impl ChunkStore for Repeated {
+        fn chunk(&self, _: GroupId, _: SnapshotId, number: u32) -> Result<Chunk, SnapshotError> {
+            Ok(Chunk { number, ..self.0.clone() })
+        }
+    }
+
+    let config = TcpConfig { fetch_idle_max: Duration::from_hours(1), ..TcpConfig::default() };
+    let [(one, _at_one), (two, _at_two)] = pair(config.clone(), config).await;
+    two.serve(Arc::new(Repeated(Chunk::new(0, vec![7; 1 << 20].into()))));
+    assert_eq!(end(fetch(&one, 2, 32)).await, FetchOutcome::Complete);
+    assert_eq!(one.stats().snapshots.fetched.bytes, 32 << 20);
 }
 
 /// A fetch may take longer than the idle limit while data keeps arriving.

@@ -404,6 +404,10 @@ impl ChunkSink for Sink {
         self.receiver.wanted()
     }
 
+    fn wanted_after(&self, number: u32) -> Option<u32> {
+        self.receiver.wanted_after(number)
+    }
+
     fn accept(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
         self.receiver.accept(chunk)
     }

@@ -18,7 +18,9 @@ use raft_core::{Chunk, ChunkSink, FetchOutcome, GroupId, SnapshotError, Snapshot
 
 use super::blobs::{BlobFetch, Sweep};
 use super::compression::{decompress, require_support};
-use super::files::{PeriodicSync, failed, read_file, read_list, read_verified, write_file};
+use super::files::{
+    PeriodicSync, checksum, failed, read_file, read_list, read_verified, write_file,
+};
 use super::hash::Sha256;
 use super::manifest::Manifest;
 use super::{Incoming, Names, Published, SnapshotManager, name};
@@ -304,7 +306,7 @@ impl Receiver {
 
     fn publish(&mut self) -> Result<(), SnapshotError> {
         self.close_blobs()?;
-        let has_blobs = self.blobs.as_ref().is_some_and(|fetch| fetch.wanted().is_none());
+        let has_blobs = self.blobs.as_ref().is_some_and(|fetch| fetch.wanted_from(0).is_none());
         let is_complete =
             |it: &PartialSnapshot| it.missing.is_empty() && has_blobs == it.manifest.list.is_some();
         let partial = self.partial.take().filter(is_complete);
@@ -375,7 +377,7 @@ fn make_durable(file: &mut dyn DiskFile) -> io::Result<()> {
 
 impl Receiver {
     fn take_chunk(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {
-        if !chunk.verify() {
+        if checksum(&chunk.bytes) != chunk.checksum {
             return Err(SnapshotError::malformed("a chunk does not match its checksum"));
         }
         let number = chunk.number;
@@ -424,14 +426,20 @@ impl Drop for Receiver {
 
 impl ChunkSink for Receiver {
     fn wanted(&self) -> Option<u32> {
-        match &self.partial {
-            _ if self.is_published => None,
-            None => Some(0),
-            Some(partial) => partial.missing.first().copied().or_else(|| {
-                let position = self.blobs.as_ref()?.wanted()?;
-                u32::try_from(1 + partial.manifest.chunks.len() + position).ok()
-            }),
+        let needs_manifest = self.partial.is_none() && !self.is_published;
+        if needs_manifest { Some(0) } else { self.wanted_after(0) }
+    }
+
+    fn wanted_after(&self, number: u32) -> Option<u32> {
+        let (partial, from) = (self.partial.as_ref()?, number.checked_add(1)?);
+        if let Some(missing) = partial.missing.range(from..).next() {
+            return Some(*missing);
         }
+        // The runs of blobs are numbered after the data. They're known once all data has arrived.
+        let first_run = 1 + partial.manifest.chunks.len();
+        let position =
+            self.blobs.as_ref()?.wanted_from((from as usize).saturating_sub(first_run))?;
+        u32::try_from(first_run + position).ok()
     }
 
     fn accept(&mut self, chunk: Chunk) -> Result<(), SnapshotError> {

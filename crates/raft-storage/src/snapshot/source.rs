@@ -13,7 +13,7 @@ use raft_core::{
 
 use super::blobs::BlobReader;
 use super::compression::decompress;
-use super::files::{failed, read_verified};
+use super::files::{checksum, failed, read_verified};
 use super::manifest::CHUNK_BYTES;
 use super::{Published, SnapshotManager, name};
 use crate::disk::OpenMode;
@@ -116,7 +116,7 @@ impl ChunkStore for SnapshotManager {
             }
         };
         self.state().stats.chunks_served += 1;
-        Ok(Chunk::new(number, bytes))
+        Ok(Chunk { number, checksum: checksum(&bytes), bytes })
     }
 
     fn log_bytes_written(&self) -> u64 {

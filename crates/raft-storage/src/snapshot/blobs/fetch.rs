@@ -43,9 +43,9 @@ impl BlobFetch {
         (Self { blobs, group, list, missing, writer }, [total, present])
     }
 
-    /// The position of the first missing run.
-    pub(in crate::snapshot) fn wanted(&self) -> Option<usize> {
-        self.missing.first().copied()
+    /// The position of the first missing run at or after `position`.
+    pub(in crate::snapshot) fn wanted_from(&self, position: usize) -> Option<usize> {
+        self.missing.range(position..).next().copied()
     }
 
     /// Writes the blobs of a run that this node lacks. Returns `false` if the run is not missing.
