@@ -23,6 +23,7 @@ use self::writer::Writer;
 use crate::clock::now;
 use crate::conditions::Conditions;
 use crate::error::BenchError;
+use crate::generator::{Generator, Pace, Request};
 use crate::implementation::Peers;
 use crate::members::{Members, Setup};
 use crate::progress::log_progress;
@@ -75,6 +76,9 @@ enum Case {
 const CATCH_UP_TIME_MAX: Duration = Duration::from_mins(8);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The rate of the small puts whose latency shows how much a new member disturbs a busy leader.
+const PROBES_PER_SECOND: u32 = 200;
 
 impl Large {
     pub(crate) fn run(&self) -> Result<Report, BenchError> {
@@ -227,17 +231,23 @@ async fn join(members: &mut Members, writer: &Writer, store: u64) -> Result<Foun
     members.remove_last(0, id).await?;
     log_progress(&format!("{}: {alone:.0} s without writes", members.name));
     let (before, mut written) = (loopback_bytes()?, writer.written_bytes());
+    let mut clients = Generator::connect(&members.clients, 4).await?;
+    let steady = Pace::Open { rate: PROBES_PER_SECOND };
+    let probes = clients.begin(Request::Put, steady, CATCH_UP_TIME_MAX);
     let joining = async {
         let (_, place) = members.add_learner(0).await?;
         caught_up(members, 0, place).await
     };
     let took = writer.beside(store, 24_000_000, joining).await?;
+    let latencies = probes.finish(&mut clients).await?.times;
     written = writer.written_bytes() - written;
     // Each write passes twice, from the client and to the new member.
     let sent = (loopback_bytes()? - before).saturating_sub(2 * written);
     Ok(vec![
         ("a new member, without writes", "s", alone),
         ("a new member, beside writes", "s", took),
+        ("a new member, beside writes, put p50", "us", latencies.per_mille_us(500)),
+        ("a new member, beside writes, put p99", "us", latencies.per_mille_us(990)),
         (
             "a new member, beside writes, sent for each byte of the store",
             "byte",
@@ -253,13 +263,19 @@ async fn caught_up(members: &Members, leader: usize, place: usize) -> Result<f64
         let status = client.status(StatusRequest {}).await.map_err(io::Error::other)?;
         Ok::<_, io::Error>(status.get_ref().raft_applied_index)
     };
-    let began = now();
+    let (began, mut has_state) = (now(), false);
     while began.elapsed() < CATCH_UP_TIME_MAX {
         let goal = applied(leader).await.map_err(BenchError::server("tell its status"))?;
         sleep(POLL_INTERVAL).await;
         // A member may not answer before it has caught up.
         let own = timeout(3 * POLL_INTERVAL, applied(place)).await;
-        if matches!(own, Ok(Ok(index)) if index >= goal) {
+        let Ok(Ok(index)) = own else { continue };
+        // This line divides the time between the snapshot and the log entries that follow it.
+        if index > 0 && !std::mem::replace(&mut has_state, true) {
+            let (name, took) = (members.name, began.elapsed());
+            log_progress(&format!("{name}: at entry {index} of {goal} after {took:.1?}"));
+        }
+        if index >= goal {
             break;
         }
     }

@@ -72,6 +72,15 @@ pub trait ChunkStore: Send + Sync {
     fn log_bytes_written(&self) -> u64 {
         0
     }
+
+    /// Returns a number that changes whenever this node does work that a snapshot transfer could
+    /// delay, such as writing its log. This method doesn't block.
+    ///
+    /// A transport may lift its default rate limit while the number stays the same. The default is
+    /// `None`, which means that the store can't tell, so the limit always applies.
+    fn activity(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Receives a snapshot's chunks in any order and publishes the snapshot once it's complete. Calls

@@ -73,6 +73,8 @@ pub struct SnapshotManager {
     names: Mutex<Names>,
     state: Mutex<State>,
     log_bytes_written: AtomicU64,
+    /// How often the host has called `note_reads`.
+    read_batches: AtomicU64,
 }
 
 /// Which builds and receivers may give the files of each group their final names.
@@ -190,8 +192,17 @@ impl SnapshotManager {
     ) -> Result<Self, SnapshotError> {
         let directory: PathBuf = directory.into();
         let blobs = Arc::new(Blobs::new(Arc::clone(&disk), directory.clone()));
-        let (compression, names, state, log_bytes_written) = Default::default();
-        let manager = Self { disk, directory, compression, blobs, names, state, log_bytes_written };
+        let (compression, names, state, log_bytes_written, read_batches) = Default::default();
+        let manager = Self {
+            disk,
+            directory,
+            compression,
+            blobs,
+            names,
+            state,
+            log_bytes_written,
+            read_batches,
+        };
         manager.create_directory()?;
         let files = manager.list()?;
         for damage in files.iter().filter_map(|path| manager.blobs.load(path).err()) {
@@ -318,6 +329,13 @@ impl SnapshotManager {
     #[doc(hidden)]
     pub fn note_log_bytes_written(&self, bytes: u64) {
         self.log_bytes_written.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Records that this node is serving reads, which changes the result of
+    /// [`ChunkStore::activity`](raft_core::ChunkStore::activity). A transport then keeps snapshot
+    /// transfers within its default rate limit. This method doesn't block.
+    pub fn note_reads(&self) {
+        self.read_batches.fetch_add(1, Ordering::Relaxed);
     }
 
     /// While the disk has no room, [`remove_old`](Self::remove_old) keeps no spare snapshot.

@@ -66,6 +66,20 @@ fn the_manifest_tells_which_chunks_can_be_requested_in_advance() {
     assert_eq!((receiver.wanted(), receiver.wanted_after(1)), (Some(1), None));
 }
 
+#[test]
+fn writes_and_reads_count_as_activity_but_serving_a_snapshot_does_not() {
+    let manager = SnapshotManager::in_memory();
+    let meta = build(&manager, 100, 1);
+    let idle = manager.activity().unwrap();
+    manager.chunk(GROUP, meta.id, 1).unwrap();
+    assert_eq!(manager.activity(), Some(idle));
+    manager.note_log_bytes_written(4096);
+    let after_write = manager.activity().unwrap();
+    assert_ne!(after_write, idle);
+    manager.note_reads();
+    assert_ne!(manager.activity(), Some(after_write));
+}
+
 /// The parts of a fetch are removed at the next start if there is a later snapshot; those of one
 /// that may continue are kept, and so are foreign files.
 #[test]

@@ -1,7 +1,7 @@
 //! Serves snapshots to other nodes.
 //!
 //! * The number of concurrent transfers and their total rate are limited, so that they do not delay
-//!   other messages.
+//!   other messages. The default rate limit applies only while this node has other work.
 //! * An idle transfer is closed; the other node can connect again.
 
 use std::fmt;
@@ -261,9 +261,13 @@ impl Transfer {
     ) -> Result<(), TransferClosed> {
         let rate = &self.local.snapshot_server.rate;
         for slice in out.chunks(rate.slice_bytes()) {
-            let written = self.local.snapshot_server.store().map_or(0, |it| it.log_bytes_written());
+            let store = self.local.snapshot_server.store();
+            let written = store.as_ref().map_or(0, |store| store.log_bytes_written());
+            let activity = store.and_then(|store| store.activity());
             rate.outrun(written, self.local.snapshots.lock().serving);
-            if let Some(turn) = rate.turn(now(), slice.len()) {
+            if rate.applies(now(), activity)
+                && let Some(turn) = rate.turn(now(), slice.len())
+            {
                 sleep_until(turn).await;
             }
             match timeout(idle_max, write(responses, slice)).await {
@@ -297,9 +301,23 @@ struct RateLimiter {
     paid: Mutex<Option<Instant>>,
     /// The bytes that the log had got at the last slice.
     log_bytes: AtomicU64,
+    last_activity: Mutex<Option<Activity>>,
 }
 
-pub(super) const DEFAULT_RATE: u64 = 64 << 20;
+/// A value of [`ChunkStore::activity`], and the time at which a transfer first saw it.
+#[derive(Clone, Copy)]
+struct Activity {
+    value: u64,
+    since: Instant,
+}
+
+/// The default limit, which adapts to the node's other work. The extra byte tells it apart from a
+/// limit of 64 MiB that an application has chosen.
+pub(super) const DEFAULT_RATE: u64 = (64 << 20) + 1;
+
+/// A node counts as idle once it has had no other work for this long. This is longer than the gap
+/// between the writes of a single client, even if each write has to cross an ocean.
+const IDLE_AFTER: Duration = Duration::from_millis(250);
 
 /// Burst that compensates for coarse timers.
 const BURST: Duration = Duration::from_millis(50);
@@ -312,7 +330,25 @@ const SLICES_PER_SECOND: u64 = 10;
 
 impl RateLimiter {
     const fn new(bytes_per_second: u64) -> Self {
-        Self { bytes_per_second, paid: Mutex::new(None), log_bytes: AtomicU64::new(0) }
+        Self {
+            bytes_per_second,
+            paid: Mutex::new(None),
+            log_bytes: AtomicU64::new(0),
+            last_activity: Mutex::new(None),
+        }
+    }
+
+    /// Whether the limit applies to the next slice. A limit that the user chose always applies. The
+    /// default limit only protects the node's other work, so it doesn't apply to an idle node.
+    fn applies(&self, now: Instant, activity: Option<u64>) -> bool {
+        let Some(value) = activity.filter(|_| self.bytes_per_second == DEFAULT_RATE) else {
+            return true;
+        };
+        let mut last = self.last_activity.lock();
+        let since = last.filter(|last| last.value == value).map_or(now, |last| last.since);
+        *last = Some(Activity { value, since });
+        drop(last);
+        now - since < IDLE_AFTER
     }
 
     fn slice_bytes(&self) -> usize {
@@ -362,6 +398,31 @@ mod tests {
                 rate.turn(begin, 1 << 20)
             });
             assert_eq!((turns.last().flatten().unwrap() - begin).as_secs(), seconds);
+        }
+    }
+
+    #[test]
+    fn only_the_default_rate_is_lifted_and_only_while_the_node_is_idle() {
+        let begin = now();
+        let (default, chosen) = (RateLimiter::new(DEFAULT_RATE), RateLimiter::new(64 << 20));
+        let slices = [
+            (0, Some(7), true),
+            (249, Some(7), true),
+            (250, Some(7), false),
+            (900, Some(7), false),
+            // A single write or read brings the limit back for the very next slice.
+            (901, Some(8), true),
+            (1_100, Some(9), true),
+            (1_300, Some(9), true),
+            (1_350, Some(9), false),
+            // A store that can't tell whether the node is idle keeps the limit.
+            (2_000, None, true),
+            (3_000, None, true),
+        ];
+        for (millis, activity, applies) in slices {
+            let time = begin + Duration::from_millis(millis);
+            assert_eq!(default.applies(time, activity), applies, "after {millis} ms");
+            assert!(chosen.applies(time, activity), "after {millis} ms");
         }
     }
 

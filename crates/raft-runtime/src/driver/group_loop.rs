@@ -67,6 +67,7 @@ pub(crate) struct GroupLoop {
     pub(crate) disk: GroupDisk,
     pub(crate) application: Application,
     pub(crate) snapshots: Jobs,
+    pub(crate) snapshot_manager: Arc<raft_storage::SnapshotManager>,
     pub(crate) stages: Stages,
     /// Pending reads, by ticket of the core. Reads that arrived together share one.
     pub(crate) reads: BTreeMap<Ticket, Vec<Reader>>,
@@ -390,6 +391,7 @@ impl GroupLoop {
     fn begin_reads(&mut self, now: Time, mut readers: Vec<(ReadMode, Reader)>) {
         while let Some((consistency, _)) = readers.first() {
             let consistency = *consistency;
+            self.snapshot_manager.note_reads();
             let (same_mode, later) = readers.into_iter().partition(|(c, _)| *c == consistency);
             readers = later;
             let same_mode: Vec<(ReadMode, Reader)> = same_mode;

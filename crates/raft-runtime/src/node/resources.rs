@@ -175,6 +175,7 @@ impl Resources {
             transport: Arc::clone(&self.transport),
             application,
             snapshots: self.snapshots.jobs.clone(),
+            snapshot_manager: Arc::clone(manager),
             reads: BTreeMap::new(),
             status,
             status_at: Time::ZERO,

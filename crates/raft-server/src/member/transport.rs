@@ -31,7 +31,7 @@ pub(crate) fn transport(
         frame_bytes_max: (32 << 20).max(config.max_request_bytes.saturating_add(1 << 20)),
         // Every second attempt may go to a fallback address.
         redial_max: CALL_INTERVAL * 2 / 5,
-        // The library's default rises with the writes, so a chosen rate has to differ from it.
+        // The library's default adapts to the load, so a chosen rate has to differ from it.
         fetch_bytes_per_second_max: config
             .snapshot_send_rate
             .map_or(default_rate, |rate| rate + u64::from(rate == default_rate)),

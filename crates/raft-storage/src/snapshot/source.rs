@@ -122,6 +122,10 @@ impl ChunkStore for SnapshotManager {
     fn log_bytes_written(&self) -> u64 {
         self.log_bytes_written.load(Ordering::Relaxed)
     }
+
+    fn activity(&self) -> Option<u64> {
+        Some(self.log_bytes_written() + self.read_batches.load(Ordering::Relaxed))
+    }
 }
 
 /// The bytes of a snapshot for a state machine.

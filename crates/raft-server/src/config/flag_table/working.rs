@@ -312,7 +312,7 @@ pub(super) const ROWS: &[Row] = &[
         "auto",
         "104857600",
         "Maximum rate for sending snapshots, in bytes per second, or 0 for no limit. 'auto' uses \
-         64 MiB per second plus twice the write rate.",
+         64 MiB per second plus twice the write rate, and no limit while the member is idle.",
     ),
     works(
         Group::Raft,
