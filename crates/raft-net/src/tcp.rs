@@ -30,6 +30,7 @@ pub mod link;
 mod listeners;
 mod names;
 mod peer;
+mod pings;
 mod probe;
 mod queue;
 mod request;
@@ -121,7 +122,8 @@ pub struct TcpConfig {
     /// The timeout for connecting and for the handshake. The default is 2 s. Looking up a host name
     /// may take longer (see [`resolve`]).
     pub handshake_time_max: Duration,
-    /// The time between pings. The default is 500 ms.
+    /// The longest time between pings. The default is 500 ms. A transport that
+    /// [measures round trips](Transport::measure_round_trips) pings about every 100 ms.
     pub ping_interval: Duration,
     /// How long a connection may go without receiving data before it's closed. The default is 3 s.
     /// Allow several ping intervals, so that one lost packet doesn't close the connection.
@@ -232,6 +234,7 @@ struct BeforeStart {
     peer_list: PeerList,
     store: Option<Arc<dyn ChunkStore>>,
     application_version: u32,
+    measures_round_trips: bool,
 }
 
 impl fmt::Debug for BeforeStart {
@@ -300,7 +303,9 @@ impl TcpTransport {
 
     /// Applies the settings made before the start.
     fn run(&self, early: Option<BeforeStart>, local: Arc<LocalNode>) {
-        let BeforeStart { peer_list, store, application_version } = early.unwrap_or_default();
+        let BeforeStart { peer_list, store, application_version, measures_round_trips } =
+            early.unwrap_or_default();
+        local.measures_round_trips.store(measures_round_trips, Ordering::Relaxed);
         local.application_version.store(application_version, Ordering::Relaxed);
         local.snapshot_server.set(store);
         local.set_peer_list(peer_list);
@@ -436,6 +441,13 @@ impl Transport for TcpTransport {
         versions.flatten().collect()
     }
 
+    fn measure_round_trips(&self) -> bool {
+        let mut early = self.early.lock();
+        let Some(before) = early.as_mut() else { return false };
+        before.measures_round_trips = true;
+        true
+    }
+
     fn connection_errors(&self) -> BTreeMap<NodeId, String> {
         let Some(local) = self.running() else { return BTreeMap::new() };
         let peers = local.peers.read();
@@ -487,6 +499,7 @@ struct LocalNode {
     /// The configured address for other nodes; empty if there is none.
     advertised: String,
     application_version: AtomicU32,
+    measures_round_trips: AtomicBool,
     runtime: Handle,
     /// Becomes `true` on stop. Each running task holds a receiver.
     stop: watch::Sender<bool>,
@@ -538,6 +551,7 @@ impl LocalNode {
             address,
             advertised,
             application_version: AtomicU32::new(0),
+            measures_round_trips: AtomicBool::new(false),
             runtime,
             stop: watch::Sender::new(false),
             is_stopped: AtomicBool::new(false),

@@ -127,6 +127,17 @@ pub trait Transport: Send + Sync + 'static {
         BTreeMap::new()
     }
 
+    /// Asks the transport to measure the round trip to each peer about ten times per second, and
+    /// returns whether it does. This is called before [`start`](Self::start), and only on a node
+    /// that places its leader automatically.
+    ///
+    /// A transport that returns `true` adds each measurement to
+    /// [`PeerStats::round_trips`](crate::PeerStats::round_trips). The default implementation
+    /// returns `false`, so the node takes no part in leader placement.
+    fn measure_round_trips(&self) -> bool {
+        false
+    }
+
     /// Returns the last connection error for each node that is currently unreachable, such as
     /// `10.0.0.2:2380: connection timed out after 2s`. The default implementation returns an empty
     /// map.

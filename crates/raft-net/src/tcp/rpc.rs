@@ -188,6 +188,10 @@ impl Transport for RpcTransport {
         self.node.application_versions()
     }
 
+    fn measure_round_trips(&self) -> bool {
+        self.node.measure_round_trips()
+    }
+
     fn connection_errors(&self) -> BTreeMap<NodeId, String> {
         self.node.connection_errors()
     }
@@ -410,7 +414,7 @@ impl Calls {
                 writer.peer.counters().round_trips.add(now() - began);
             }
             self.number = self.number.next();
-            next_ping = now() + config.ping_interval;
+            next_ping = now() + writer.local.ping_delay(class);
         }
     }
 

@@ -156,7 +156,7 @@ impl Writer {
                     out.put_u64_le(since);
                     out.put_bytes(0, usize::try_from(padding).expect("a packet is small"));
                 });
-                next_ping = now() + self.local.config.ping_interval;
+                next_ping = now() + self.local.ping_delay(self.class);
                 ping_timer.as_mut().reset(next_ping);
             }
             self.peer.queue(self.class).take(WRITE_BYTES, &mut batch);

@@ -169,6 +169,22 @@ async fn pings(stream: &mut Raw) -> (u8, Vec<usize>) {
     (class, sizes)
 }
 
+/// With an hour between ordinary pings, a second round trip can only come from measuring.
+#[tokio::test]
+async fn only_a_transport_that_measures_pings_more_often_than_configured() {
+    let hour = Duration::from_hours(1);
+    let config = TcpConfig { ping_interval: hour, silence_max: hour, ..TcpConfig::default() };
+    let (one, (inbox, _at_one)) = (TcpTransport::new(config.clone()), inbox());
+    assert!(one.measure_round_trips());
+    one.start(identity(1), inbox).unwrap();
+    let (two, mut at_two) = start(2, config);
+    assert!(!two.measure_round_trips(), "it has already started");
+    one.set_roster(peer_list(&[(2, &address(&two).to_string())]));
+    at_two.up(node(1)).await;
+    eventually(|| one.stats().peers[&node(2)].round_trips.count() >= 5).await;
+    assert!(two.stats().peers[&node(1)].round_trips.count() <= 1);
+}
+
 /// The sending side detects a network that drops everything by the missing pongs.
 #[tokio::test]
 async fn a_peer_that_answers_no_ping_is_given_up() {
