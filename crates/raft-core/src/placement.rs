@@ -41,6 +41,7 @@ pub(crate) mod links;
 pub(crate) mod moves;
 pub(crate) mod news;
 pub(crate) mod rule;
+mod text;
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -309,7 +309,8 @@ impl RoundTrips {
         None
     }
 
-    pub(crate) fn add(&mut self, round_trip: Duration) {
+    /// Records one round trip.
+    pub fn add(&mut self, round_trip: Duration) {
         let micros = u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX);
         let bucket = (u64::BITS - micros.leading_zeros()) as usize;
         self.buckets[bucket.min(Self::BUCKETS - 1)] += 1;

@@ -179,6 +179,7 @@ const SETTINGS: &[(&str, &str, Put)] = &[
     setting!("pre_vote", SWITCH, read => pre_vote),
     setting!("forwarding", SWITCH, read => forwarding),
     setting!("preferred_leaders", "node IDs, such as 1, 2", numbers => preferred_leaders),
+    setting!("leader_placement", SWITCH, read => leader_placement),
     setting!("lease_reads_drift_ppm", COUNT, drift => Some(lease_reads)),
     setting!("snapshot_entries", COUNT, read => snapshots.entries),
     setting!("snapshot_bytes", SIZE, size => snapshots.bytes),

@@ -74,6 +74,21 @@ pub mod monitoring {
     pub use crate::telemetry::traces::{Stage, TraceId};
 }
 
+/// Leader placement, which moves leadership away from a node that slows the group down.
+///
+/// Turn it on with [`RaftConfig::with_leader_placement`](crate::RaftConfig::with_leader_placement),
+/// and follow it with [`Raft::placement`](crate::Raft::placement). It needs a transport that
+/// [measures round trips](crate::Transport::measure_round_trips), and it has no effect on a
+/// [`GroupHost`](crate::GroupHost).
+///
+/// These items aren't exported from the crate root, because their names would clash with other
+/// crates.
+pub mod placement {
+    pub use raft_core::placement::{
+        Condition, LeaderMove, MemberStatus, MoveReason, PlacementStatus,
+    };
+}
+
 /// Connections between nodes: their settings, TLS, and the reasons for rejecting a peer.
 pub mod network {
     #[cfg(feature = "tls")]

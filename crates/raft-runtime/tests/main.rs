@@ -16,6 +16,7 @@ mod hooked_disk;
 mod hosts;
 mod identity;
 mod membership;
+mod placement;
 mod reclaim;
 mod remote;
 mod sessions;

@@ -11,8 +11,10 @@ mod catch_up;
 mod log_growth;
 mod newcomer;
 mod pause;
+mod placement;
 mod publish;
 mod snapshots;
+mod transfers;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -38,6 +40,7 @@ use tracing::Instrument as _;
 pub(crate) use self::log_growth::LogGrowth;
 pub(crate) use self::newcomer::Newcomer;
 use self::pause::{Pause, brings_entries};
+pub(crate) use self::placement::PlacementFeed;
 pub(crate) use self::watch::Watch;
 use crate::clock::Clock;
 use crate::driver::apply::{self, Application};
@@ -96,6 +99,8 @@ pub(crate) struct GroupLoop {
     /// Set when the group has not dropped its old entries, and may have to take no new ones.
     pub(crate) pause: Option<Pause>,
     pub(crate) watch: Watch,
+    /// `None` unless this node takes part in leader placement.
+    pub(crate) placement: Option<Box<PlacementFeed>>,
     /// The message of the panic that stopped the node.
     pub(crate) panic: Option<String>,
     /// Keeps the state of the handles alive, so that requests of other nodes are still served after
@@ -143,7 +148,7 @@ impl GroupLoop {
 
             let lost = self.lost.iter().map(|(at, _)| *at).min().unwrap_or(Time::NEVER);
             let due = if self.turn.is_some() { Time::NEVER } else { self.node.deadline().at };
-            let until = lost.min(due).min(self.shared.tickets.due());
+            let until = lost.min(due).min(self.shared.tickets.due()).min(self.measurement_due());
             let wait = until.min(awaited_until).since(self.clock.now());
             if wait > self.busy_wait_max {
                 // The group is idle, so it frees the buffers that its busiest moment needed.
@@ -293,7 +298,7 @@ impl GroupLoop {
                     tracing::info!(changes = ?request.changes, "membership change started");
                 }
             }
-            Input::Transfer { to, answer } => self.begin_transfer(now, to, answer),
+            Input::Transfer(transfer) => self.begin_transfer(now, transfer),
             Input::Forget(ticket) => self.node.forget(ticket),
             Input::Persisted(persisted, at) => {
                 self.node.handle_persisted(now, persisted);
@@ -410,33 +415,6 @@ impl GroupLoop {
         }
     }
 
-    fn begin_transfer(&mut self, now: Time, to: Option<NodeId>, answer: TransferAnswer) {
-        match self.node.transfer_leadership(now, to) {
-            Ok(to) => {
-                tracing::info!(%to, "transferring leadership");
-                self.shared.event_log.record(Event::TransferBegun { to });
-                self.transfers.push((to, answer));
-            }
-            // The caller may have dropped its future.
-            Err(error) => drop(answer.send(Err(TransferError::Refused(error)))),
-        }
-    }
-
-    /// Starts a transfer of leadership if this node leads, and does not wait for its result.
-    pub(crate) fn hand_over(&mut self) {
-        if self.node.transfer_leadership(self.clock.now(), None).is_ok() {
-            let messages = self.node.take_messages();
-            self.send(messages);
-        }
-    }
-
-    /// Answers the callers that wait for a leadership transfer.
-    fn end_transfers(&mut self, result: impl Fn(NodeId) -> Result<NodeId, TransferError>) {
-        for (to, answer) in self.transfers.drain(..) {
-            let _ = answer.send(result(to));
-        }
-    }
-
     fn handle_room(&mut self, now: Time, has_room: bool) {
         self.node.handle_room(now, has_room);
         let what = if has_room { Event::DiskHasRoom } else { Event::DiskFull };
@@ -474,6 +452,7 @@ impl GroupLoop {
     /// Executes the output of the core, as far as the receiving threads are ready.
     fn pull(&mut self) {
         self.confirm_state();
+        self.review_placement();
         self.stages.observe(&self.node, self.clock);
         let messages = self.node.take_messages();
         let last = stages::last_sent(&messages);

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_core::placement::PlacementStatus;
 use raft_core::{
     Change, ChangeError as Reason, ChangeRequest, Incarnation, Membership, NodeId, Promotion,
 };
@@ -19,7 +20,7 @@ use crate::handle::change_codec::{
     encode_request, encode_response,
 };
 use crate::handle::raft::Raft;
-use crate::shared::input::Input;
+use crate::shared::input::{Input, Transfer, TransferOrigin};
 use crate::shared::pending::Refusal;
 
 impl Raft {
@@ -220,18 +221,37 @@ impl Raft {
     /// You must call this method on the leader. During the transfer, proposals wait and reads
     /// continue. See §3.10 of the Raft thesis.
     ///
+    /// A successful transfer pauses [leader placement](crate::placement) for an hour, so that your
+    /// choice isn't undone. The pause ends early if the new leader becomes much slower than it was
+    /// when it took over.
+    ///
     /// # Errors
     ///
     /// Returns a [`TransferError`] if the transfer fails, for example because a different node
     /// became the leader.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
+        self.transfer(to, TransferOrigin::Application).await
+    }
+
+    pub(crate) async fn transfer(
+        &self,
+        to: Option<NodeId>,
+        origin: TransferOrigin,
+    ) -> Result<NodeId, TransferError> {
         let (answer, ended) = oneshot::channel();
-        self.node.inputs.push(Input::Transfer { to, answer });
+        self.node.inputs.push(Input::Transfer(Transfer { to, origin, answer }));
         let after = self.operation_timeout;
         match timeout(after, ended).await {
             Ok(result) => result.unwrap_or(Err(TransferError::Stopped)),
             Err(_) => Err(TransferError::TimedOut { after }),
         }
+    }
+
+    /// Returns which members are slow, why the leader last moved, and whether
+    /// [leader placement](crate::placement) is paused. The result is updated once per second, and
+    /// it's empty if this node takes no part in placement.
+    pub fn placement(&self) -> PlacementStatus {
+        self.node.shared.health.placement.lock().status.clone()
     }
 
     /// Sets whether this node avoids being the leader. Use this if your application finds that its

@@ -19,7 +19,7 @@ use crate::driver::running::{CheckCommand, Running};
 use crate::error::{Halted, ReadError, WriteError};
 use crate::handle::events::Events;
 use crate::metrics::Metrics;
-use crate::shared::input::{Input, Inspect};
+use crate::shared::input::{Input, Inspect, TransferOrigin};
 use crate::shared::input_queue::Request;
 use crate::shared::pending::{Refusal, RequestResult, Response};
 use crate::telemetry::catch_up::CatchUp;
@@ -674,7 +674,7 @@ impl Raft {
         if self.leader() == Some(self.node.id) {
             // If the transfer fails, the other members elect a leader.
             let deadline = Instant::now() + self.node.timeouts.handover_timeout;
-            let _ = timeout_at(deadline, self.transfer_leadership(None)).await;
+            let _ = timeout_at(deadline, self.transfer(None, TransferOrigin::Shutdown)).await;
         }
         self.node.inputs.push(Input::Stop);
         let mut ended = self.node.ended.clone();

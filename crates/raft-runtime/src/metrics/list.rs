@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raft_core::placement::{Condition, MoveReason};
 use raft_core::{
     ElectionCause, NodeId, ProgressMode, ProgressStatus, RoleName, Status, Trouble, Usage,
 };
@@ -19,6 +20,7 @@ use raft_storage::{
 use super::families::Family;
 use crate::metrics::Metrics;
 use crate::shared::disk_state::DiskState;
+use crate::shared::group_state::PublishedPlacement;
 use crate::telemetry::histogram::DurationStats;
 use crate::telemetry::stages::StageTimes;
 use crate::telemetry::traces::Stage;
@@ -31,6 +33,7 @@ impl Metrics {
         let mut all = Vec::new();
         all.extend(protocol(&status));
         all.push(troubles(&self.shared.troubles()));
+        all.extend(placement(&self.shared.health.placement.lock(), status.id));
         all.extend(self.proposals(&status));
         all.extend(self.queues(&status, &network));
         all.extend(replication(&status, &peers));
@@ -128,6 +131,28 @@ fn troubles(troubles: &[Trouble]) -> Family {
     Family::gauge("raft_trouble", help).each(Trouble::NAMES, |family, kind| {
         family.with(&[("kind", kind)], troubles.iter().any(|trouble| trouble.name() == *kind))
     })
+}
+
+fn placement(published: &PublishedPlacement, me: NodeId) -> [Family; 2] {
+    let own = published.status.members.iter().find(|member| member.node == me);
+    let own = own.map(|member| member.condition);
+    let label = |name: &str| name.replace('-', "_");
+    [
+        Family::gauge(
+            "raft_member_degraded",
+            "1 if this node is much slower than another voter, or can't reach some of the voters.",
+        )
+        .each([Condition::Slow, Condition::PartlyConnected], |family, condition| {
+            family.with(&[("reason", &label(condition.name()))], own == Some(condition))
+        }),
+        Family::counter(
+            "raft_leader_moves_total",
+            "Number of times that leader placement moved leadership away from this node.",
+        )
+        .each([MoveReason::Slow, MoveReason::PartlyConnected], |family, reason| {
+            family.with(&[("reason", &label(reason.name()))], published.moves_for(reason))
+        }),
+    ]
 }
 
 /// Adds the usage and the limit of each queue to two families, with the same labels.

@@ -90,6 +90,9 @@ pub(crate) struct GroupSettings {
     pub(crate) application_version: u32,
     pub(crate) uses_reserve: Option<fn(&[u8]) -> bool>,
     pub(crate) logs_troubles: bool,
+    /// Whether the transport measures round trips for leader placement. It never does on a node
+    /// with many groups.
+    pub(crate) has_round_trips: bool,
     pub(crate) types: Option<&'static Types>,
     pub(crate) check_command: Option<CheckCommand>,
 }
@@ -107,6 +110,7 @@ impl Builder {
             application_version: 0,
             uses_reserve: None,
             logs_troubles: true,
+            has_round_trips: false,
             types: None,
             check_command: None,
         };
@@ -248,8 +252,10 @@ impl Builder {
     pub fn build(mut self) -> Result<Host, StartError> {
         let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
         let state = self.applier.take().ok_or(StartError::Missing("state machine"))?;
-        let settings = self.settings.clone();
+        let mut settings = self.settings.clone();
         let (opened, transport) = self.open(&mut *storage)?;
+        settings.has_round_trips =
+            settings.config.leader_placement && transport.measure_round_trips();
         let log = read_log(&mut *storage, GroupId::ZERO, settings.types)?;
         let recovered = recover(&opened, log, state, &settings.config)?;
 

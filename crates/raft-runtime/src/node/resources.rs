@@ -16,7 +16,7 @@ use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::comparisons::Comparisons;
 use crate::driver::disk_thread::Disk;
 use crate::driver::executor::Executor;
-use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, Watch};
+use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, PlacementFeed, Watch};
 use crate::driver::knowledge::LocalNode;
 use crate::driver::log_limit::LogLimit;
 use crate::driver::log_reader::{LogReader, Pages};
@@ -192,6 +192,7 @@ impl Resources {
             log_growth: log_growth.filter(|_| !self.registry.is_host),
             pause: None,
             watch,
+            placement: settings.has_round_trips.then(|| Box::new(PlacementFeed::new(clock.now()))),
             panic: None,
             running: Arc::clone(&running),
         };

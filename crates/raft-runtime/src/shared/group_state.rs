@@ -1,7 +1,9 @@
 //! The state that the threads of a group publish to its handles.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use raft_core::placement::{MoveReason, PlacementStatus};
 use raft_core::{Index, NodeId, SessionLimits, Status, Trouble};
 use tokio::sync::{Notify, watch};
 
@@ -56,6 +58,21 @@ pub(crate) struct Health {
     pub(crate) catch_up: Mutex<Option<CatchUp>>,
     /// The troubles that the application has found.
     pub(crate) reported: Mutex<Vec<Trouble>>,
+    pub(crate) placement: Mutex<PublishedPlacement>,
+}
+
+/// The state of leader placement, as of the last measurement or move.
+#[derive(Debug, Default)]
+pub(crate) struct PublishedPlacement {
+    pub(crate) status: PlacementStatus,
+    /// How often leadership has moved away from this node, by [`MoveReason::name`].
+    pub(crate) moves: BTreeMap<&'static str, u64>,
+}
+
+impl PublishedPlacement {
+    pub(crate) fn moves_for(&self, reason: MoveReason) -> u64 {
+        self.moves.get(reason.name()).copied().unwrap_or_default()
+    }
 }
 
 impl Shared {

@@ -32,10 +32,7 @@ pub(crate) enum Input {
         request: ChangeRequest,
         ticket: Ticket,
     },
-    Transfer {
-        to: Option<NodeId>,
-        answer: TransferAnswer,
-    },
+    Transfer(Transfer),
     /// The receipt of a write, with the time at which it was durable.
     Persisted(Persisted, Time),
     Loaded(Loaded),
@@ -80,6 +77,23 @@ pub(crate) enum Input {
     /// The name of the thread and the message of its panic.
     Panicked(&'static str, String),
     Stop,
+}
+
+/// A request to transfer leadership.
+#[derive(Debug)]
+pub(crate) struct Transfer {
+    pub(crate) to: Option<NodeId>,
+    pub(crate) origin: TransferOrigin,
+    pub(crate) answer: TransferAnswer,
+}
+
+/// Who asked for a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransferOrigin {
+    /// The application chose a leader, so leader placement pauses.
+    Application,
+    /// The node is stopping, and any successor will do.
+    Shutdown,
 }
 
 /// Whether a peer has the types and the backup of this node.

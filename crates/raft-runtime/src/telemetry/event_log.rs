@@ -11,6 +11,7 @@ use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::SystemTime;
 
 use raft_core::codec::{decode_membership, encode_membership};
+use raft_core::placement::LeaderMove;
 use raft_core::{
     Body, Decision, EntryId, GroupId, Membership, Message, NodeId, Notice, RoleCause, RoleName,
     Term, Trouble,
@@ -55,6 +56,9 @@ pub enum Event {
         /// The node that did not take over.
         to: NodeId,
     },
+    /// Leadership moved because the leader was slow, or because the application asked for it. Every
+    /// node that takes part in [leader placement](crate::placement) reports the move.
+    LeaderMoved(LeaderMove),
     /// A connection to a peer was established.
     PeerConnected {
         /// The peer.
