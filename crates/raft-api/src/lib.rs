@@ -62,6 +62,13 @@ pub const RETIRE_HEADER: &str = "raftd-retire";
 /// member that reports an error.
 pub const CATCH_UP_HEADER: &str = "raftd-catch-up";
 
+/// The binary gRPC metadata key for a member's warnings, such as a slow disk. The
+/// `Maintenance/Status` response has one value for each warning.
+///
+/// A member with a warning still serves its clients, so warnings aren't reported in the response's
+/// `errors` field.
+pub const WARNING_HEADER: &str = "raftd-warning-bin";
+
 /// The gRPC metadata key for the `raftd` version, sent with the `Maintenance/Status` response. The
 /// response's `version` field holds the etcd API version instead.
 pub const VERSION_HEADER: &str = "raftd-version";

@@ -132,6 +132,8 @@ pub struct Config {
     /// The IDs of the preferred leaders, most preferred first. All members must use the same list.
     /// Empty by default.
     pub preferred_leaders: Vec<MemberId>,
+    /// Whether a slow leader hands over to a faster member. On by default.
+    pub places_leader: bool,
     /// The number of log entries between snapshots. Defaults to 10,000.
     pub snapshot_count: u64,
     /// The number of log entries to keep after a snapshot, for slightly lagging followers. Defaults

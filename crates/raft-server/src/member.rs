@@ -32,12 +32,14 @@ pub(crate) mod readiness;
 mod reconfigure;
 pub(crate) mod remembered;
 pub(crate) mod self_join;
+pub(crate) mod slow_disk;
 pub(crate) mod start;
 pub mod state_machine;
 pub(crate) mod survey;
 pub(crate) mod transport;
 pub mod trouble;
 pub(crate) mod values;
+mod warnings;
 pub(crate) mod writes;
 
 use std::sync::Arc;
@@ -108,6 +110,8 @@ pub struct Member {
     /// The alarm about data that differs from that of the other members.
     pub(crate) corrupt: Marker,
     pub(crate) fitness: fitness::Fitness,
+    /// Whether this member's disk has recently been slow.
+    pub(crate) disk_watch: slow_disk::DiskWatch,
     /// Whether this member may answer from its own store.
     pub(crate) catch_up: CatchUp,
     /// Whether this cluster is the destination of a mirror.

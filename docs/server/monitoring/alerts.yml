@@ -82,6 +82,15 @@ groups:
           summary: "member {{ $labels.peer }} of {{ $labels.job }} isn't responding to the leader"
           description: "The member is down, disconnected, or hung. Check its process and its network connection to the leader. See docs/reference/alerts.md#raftmembersilent"
 
+      - alert: RaftLinkDown
+        expr: raft_member_degraded{reason="partly_connected"} == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "member {{ $labels.instance }} of {{ $labels.job }} can't reach some of its peers"
+          description: "The peers are running, but the link to them is down in at least one direction. The member's log names them. Check firewalls and routes. See docs/reference/alerts.md#raftlinkdown"
+
       - alert: RaftElectionsRepeat
         expr: sum by (job) (increase(raft_elections_total{cause!="transfer"}[15m])) > 5
         labels:
@@ -99,6 +108,25 @@ groups:
           summary: "member {{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind the leader"
           description: "The member can't keep up with the rate of writes. Compare its disk and network latency with the other members'. See docs/reference/alerts.md#raftmemberbehind"
 
+      # A member in a distant region is always slow, so the rule ignores members that have been slow
+      # for most of the last day.
+      - alert: RaftMemberSlow
+        expr: avg_over_time(raft_member_degraded{reason="slow"}[5m]) > 0.5 and avg_over_time(raft_member_degraded{reason="slow"}[1d]) < 0.5
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "member {{ $labels.instance }} of {{ $labels.job }} has become slow"
+          description: "The member takes at least twice as long as another member to reach a majority, which delays its clients. Check its network and whether its CPU is throttled. See docs/reference/alerts.md#raftmemberslow"
+
+      - alert: RaftLeaderMoved
+        expr: increase(raft_leader_moves_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "member {{ $labels.instance }} of {{ $labels.job }} gave up leadership (reason: {{ $labels.reason }})"
+          description: "The member was slow or couldn't reach some of its peers, so a healthier member took over. Any member's log has the details. Check this member's network and CPU. See docs/reference/alerts.md#raftleadermoved"
+
       - alert: RaftCommitSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(raft_proposal_stage_seconds_bucket{stage="committed"}[5m]))) > 0.5
         for: 5m
@@ -109,13 +137,13 @@ groups:
           description: "The 99th percentile of commit latency on {{ $labels.instance }} is above 500 ms. Check the write stages on the dashboard to see whether disks or the network are slow. See docs/reference/alerts.md#raftcommitslow"
 
       - alert: RaftSyncSlow
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(raft_sync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(raft_sync_seconds_bucket[5m]))) > 0.1 or max by (job, instance) (raftd_disk_is_slow) == 1
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "the disk on {{ $labels.instance }} is slow"
-          description: "The 99th percentile of disk sync latency is above 100 ms. Check whether the disk is failing or another process is using it. See docs/reference/alerts.md#raftsyncslow"
+          description: "The 99th percentile of disk sync latency is above 100 ms, or the disk keeps stalling. Check whether the disk is failing or another process is using it. See docs/reference/alerts.md#raftsyncslow"
 
       - alert: RaftApplyBehind
         expr: raft_commit_index - raft_applied_index > 10000

@@ -59,6 +59,9 @@ pub struct Settings {
     /// Whether the first member begins alone and the others join it, which needs `auto` and a join
     /// secret. From their next start on, all have the whole list, which gives another cluster id.
     pub is_grown: bool,
+    /// Whether members place their leader, as they do in production. Default: no, because any
+    /// member can be the slow one on a busy machine, and most tests pick a leader and a follower.
+    pub places_leader: bool,
 }
 
 impl Default for Settings {
@@ -77,6 +80,7 @@ impl Default for Settings {
             flags: Vec::new(),
             program: None,
             is_grown: false,
+            places_leader: false,
         }
     }
 }
@@ -352,6 +356,13 @@ impl Cluster {
             && ["incremental-snapshots", "allow-downgrade", "config-file"].into_iter().all(is_unset)
         {
             command.envs([("ETCD_INCREMENTAL_SNAPSHOTS", "true"), ("ETCD_VALUE_CACHE_BYTES", "0")]);
+        }
+        // This isn't among the member's flags, because earlier releases would reject it.
+        if !self.settings.places_leader
+            && program == binary::raftd()
+            && ["no-leader-placement", "config-file"].into_iter().all(is_unset)
+        {
+            command.env("ETCD_NO_LEADER_PLACEMENT", "true");
         }
         command.envs(self.settings.variables.get(member).into_iter().flatten().cloned());
         let started = self.supervisor.start(member, command, self.logs[member].collector());

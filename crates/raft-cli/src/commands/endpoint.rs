@@ -88,6 +88,7 @@ async fn status(client: &Client, format: Format, args: &StatusArgs) -> Result<Re
         endpoint,
         status: response.into_inner(),
         identity: None,
+        warnings: Vec::new(),
     });
     Ok(Report::with_problems(&Statuses(statuses.collect()), format, problems))
 }

@@ -1,12 +1,14 @@
-//! `status`: the output of `endpoint status`, plus each member's name and raftd version.
+//! `status`: the output of `endpoint status`, plus each member's name, raftd version, and
+//! warnings.
 //!
-//! Since version 0.4, a member sends both with its status. Older members and etcd don't, so they
+//! Since version 0.4, a member sends these with its status. Older members and etcd don't, so they
 //! are asked for their member list and their `/version` page instead.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use raft_api::etcdserverpb::{MemberListRequest, StatusResponse};
-use raft_api::{NAME_HEADER, VERSION_HEADER};
+use raft_api::{NAME_HEADER, VERSION_HEADER, WARNING_HEADER};
 use serde_json::Value;
 use tokio::time::timeout;
 use tonic::{Response, Status};
@@ -14,8 +16,9 @@ use tonic::{Response, Status};
 use crate::client::{Client, Connection};
 use crate::commands::endpoint::{StatusArgs, request_statuses};
 use crate::error::CliError;
+use crate::output::quote::escaped;
 use crate::output::responses::{EndpointStatus, Identity, Statuses};
-use crate::output::{Format, Report};
+use crate::output::{Format, Report, eprint_line};
 
 /// The time limit for each extra request. The status is more urgent than these details.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
@@ -33,9 +36,22 @@ pub(crate) async fn run(
     let statuses = responses.into_iter().map(|(endpoint, response)| {
         let identity = identity_in(&response).or_else(|| looked_up.next()?.result.ok());
         let identity = Some(identity.unwrap_or_default());
-        EndpointStatus { endpoint, status: response.into_inner(), identity }
+        let warnings = warnings_in(&response);
+        EndpointStatus { endpoint, status: response.into_inner(), identity, warnings }
     });
-    Ok(Report::with_problems(&Statuses(statuses.collect()), format, problems))
+    let statuses = Statuses(statuses.collect());
+    // Several members may send the same warning.
+    let warnings: BTreeSet<_> = statuses.0.iter().flat_map(|status| &status.warnings).collect();
+    for warning in warnings {
+        eprint_line(format_args!("warning: {}", escaped(warning.as_bytes())));
+    }
+    Ok(Report::with_problems(&statuses, format, problems))
+}
+
+fn warnings_in(response: &Response<StatusResponse>) -> Vec<String> {
+    let values = response.metadata().get_all_bin(WARNING_HEADER);
+    let texts = values.iter().filter_map(|value| value.to_bytes().ok());
+    texts.map(|text| String::from_utf8_lossy(&text).into_owned()).collect()
 }
 
 fn identity_in(response: &Response<StatusResponse>) -> Option<Identity> {

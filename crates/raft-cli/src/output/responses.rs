@@ -284,6 +284,8 @@ pub(crate) struct EndpointStatus {
     pub(crate) status: StatusResponse,
     /// Printed after etcdctl's columns. `None` for `endpoint status`, which matches etcdctl.
     pub(crate) identity: Option<Identity>,
+    /// The member's warnings. Always empty for `endpoint status`.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// A member's name and its version of raftd. Each is empty if it's unknown.
@@ -309,19 +311,20 @@ impl Printable for Statuses {
     }
 
     fn json(&self) -> Value {
-        let entry = |EndpointStatus { endpoint, status, identity }: &EndpointStatus| {
+        let entry = |EndpointStatus { endpoint, status, identity, warnings }: &EndpointStatus| {
             Object::new()
                 .with_always("Endpoint", endpoint.to_string())
                 .with_always("Status", json::message(status))
                 .with("Name", identity.as_ref().map(|identity| identity.name.as_str()))
                 .with("RaftdVersion", identity.as_ref().map(|identity| &*identity.raftd_version))
+                .with("Warnings", warnings.clone())
                 .done()
         };
         self.0.iter().map(entry).collect()
     }
 
     fn fields(&self, out: &mut Fields) {
-        for EndpointStatus { endpoint, status, identity } in &self.0 {
+        for EndpointStatus { endpoint, status, identity, warnings } in &self.0 {
             out.header(status.header.as_ref());
             out.text("Version", &status.version);
             out.text("StorageVersion", &status.storage_version);
@@ -344,6 +347,9 @@ impl Printable for Statuses {
             if let Some(identity) = identity {
                 out.text("Name", &identity.name);
                 out.text("RaftdVersion", &identity.raftd_version);
+            }
+            for warning in warnings {
+                out.text("Warning", warning);
             }
             out.gap();
         }

@@ -69,6 +69,10 @@ impl Maintenance for Api {
         let metadata = response.metadata_mut();
         metadata.insert_bin(raft_api::NAME_HEADER, name);
         metadata.insert(raft_api::VERSION_HEADER, MetadataValue::from_static(PRODUCT_VERSION));
+        for warning in member.warnings() {
+            let warning = MetadataValue::from_bytes(warning.as_bytes());
+            metadata.append_bin(raft_api::WARNING_HEADER, warning);
+        }
         if let Some(Ok(text)) = member.raft.catch_up_progress().map(|it| it.to_string().parse()) {
             response.metadata_mut().insert(raft_api::CATCH_UP_HEADER, text);
         }

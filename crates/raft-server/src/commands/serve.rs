@@ -51,6 +51,7 @@ use crate::member::moves::follow_move;
 use crate::member::outsiders::call_outsiders;
 use crate::member::readiness::announce_when_ready;
 use crate::member::self_join::{Doorkeeper, ask_until_led};
+use crate::member::slow_disk::{DiskWatch, watch_disk_speed};
 use crate::member::start::Starter;
 use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::survey::Process;
@@ -237,6 +238,7 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(follow_cluster(Arc::clone(member)));
     background.spawn(track_isolation(Arc::clone(member)));
     background.spawn(trouble::log_troubles(Arc::clone(member)));
+    background.spawn(watch_disk_speed(Arc::clone(member)));
     background.spawn(announce_when_ready(Arc::clone(member)));
     background.spawn(tick_leases(Arc::clone(member)));
     background.spawn(incremental_snapshots::follow(Arc::clone(member)));
@@ -380,7 +382,6 @@ fn start_node(
         .without_trouble_log()
         .build()
         .map_err(|error| ServeError::Start(Box::new(error)))?;
-    let cluster_id = identity.cluster_id();
     let raft = host.handle();
     let (raft_cluster, backups) = (identity.cluster, Arc::new(Semaphore::new(BACKUPS_MAX)));
     metrics.count_after(raft.commit_index());
@@ -408,13 +409,14 @@ fn start_node(
         users,
         metrics,
         config,
-        cluster_id,
+        cluster_id: identity.cluster_id(),
         raft_cluster,
         quota,
         turns: Turns::of_member(),
         handover,
         corrupt,
         fitness,
+        disk_watch: DiskWatch::default(),
         catch_up,
         mirror,
         renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),
@@ -462,6 +464,7 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
     let mut raft =
         if config.allows_downgrade { raft.allowing_downgrade_without_history() } else { raft };
     raft.healing = config.healing;
+    raft.leader_placement = config.places_leader;
     // The first member may list only itself for ever, as with kubeadm.
     raft.may_have_grown = config.initial_cluster.len() > 1
         || config.initial_advertise_peer_urls.iter().any(|url| !url.is_local());

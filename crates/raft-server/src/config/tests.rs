@@ -44,6 +44,7 @@ fn the_defaults_are_those_of_etcd() {
     assert_eq!((config.log_level, config.log_format), (LogLevel::Info, LogFormat::Json));
     assert_eq!((config.snapshot_count, config.snapshot_catchup_entries), (10_000, 5_000));
     assert!(config.preferred_leaders.is_empty());
+    assert!(config.places_leader);
     let token_ttl = Duration::from_mins(5);
     let users = UserConfig { token: TokenKind::Simple, token_ttl, bcrypt_cost: 10 };
     assert_eq!(config.users, users);

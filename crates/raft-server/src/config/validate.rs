@@ -86,6 +86,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Checked {
         heartbeat_interval,
         election_timeout,
         preferred_leaders,
+        places_leader: !parsed.is_on("no-leader-placement"),
         snapshot_count: snapshot_count(&mut parsed),
         snapshot_catchup_entries: catchup_entries(&mut parsed),
         retention: retention(&mut parsed, warnings),

@@ -126,6 +126,7 @@ impl Member {
         metrics.wal_fsync_seconds.take_over(&sync.doubling, sync.total.as_secs_f64());
         metrics.wal_write_seconds.take_over(&write.doubling, write.total.as_secs_f64());
         metrics.wal_write_bytes.set_count(storage.bytes_written);
+        metrics.is_disk_slow.set_flag(self.disk_watch.symptom().is_some());
     }
 
     /// Observes only the latest snapshot, even if there were several since the last scrape.

@@ -190,6 +190,8 @@ families! {
         "Number of full backups that this member has written and verified.";
     transfers: Counter = Counter::new(), "raftd_leadership_transfers_total",
         "Number of leadership transfer requests that this member received as the leader.";
+    is_disk_slow: Gauge = Gauge::new(), "raftd_disk_is_slow",
+        "1 if this member's disk was slow or stalled in the last minute.";
 
     // Health checks, as reported to their callers.
     health_success: Counter = Counter::new(), "etcd_server_health_success",

@@ -151,6 +151,7 @@ impl Run {
         let settings = Settings {
             flags: flags.map(str::to_owned).to_vec(),
             program: Some(old.to_owned()),
+            places_leader: true,
             ..Settings::default()
         };
         let cluster = Cluster::start(settings).await;

@@ -73,6 +73,7 @@ impl Stage {
             members: size,
             spares,
             is_proxied: true,
+            places_leader: true,
             disks: disks.iter().map(|disk| disk.path().to_owned()).collect(),
             variables: clocks.collect(),
             flags: FLAGS.into_iter().chain(flag).map(str::to_owned).collect(),

@@ -1,9 +1,10 @@
-//! Requested transfers of leadership.
+//! Transfers of leadership, both requested and automatic.
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::membership as own;
-use raft_tests::{Cluster, Load, Settings, eventually, http};
+use raft_tests::{Cluster, Load, Settings, eventually, http, raftctl};
+use tokio::process::Command;
 
 /// Leadership goes round under load, asked of every member in turn. Writers see only retryable
 /// errors, and nothing is lost.
@@ -93,6 +94,59 @@ async fn a_preferred_member_leads() {
     leads(&cluster).await;
     load.progress(50).await;
     load.stop().await.check(&cluster.client(2)).await;
+}
+
+/// Starts a cluster with leader placement and these flags, and cuts the link between its leader and
+/// the next member. Returns the cluster and the leader.
+async fn with_cut_link(flags: Vec<String>) -> (Cluster, usize) {
+    // The election timeout is long enough that a busy machine doesn't change the leader.
+    let defaults = Settings { election_ms: 1500, ..Settings::default() };
+    let settings = Settings { is_proxied: true, places_leader: true, flags, ..defaults };
+    let cluster = Cluster::start(settings).await;
+    let leader = cluster.leader().await;
+    cluster.network().cut(leader, (leader + 1) % 3);
+    cluster.network().cut((leader + 1) % 3, leader);
+    (cluster, leader)
+}
+
+/// The member that reaches everyone takes over, and the operator can see why. A second cluster has
+/// the same fault for longer, but keeps its leader because placement is turned off.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_with_a_cut_link_is_replaced_unless_placement_is_off() {
+    let (fixed, fixed_leader) = with_cut_link(vec!["--no-leader-placement".to_owned()]).await;
+    let (cluster, old) = with_cut_link(Vec::new()).await;
+    let (cut_off, new) = ((old + 1) % 3, (old + 2) % 3);
+    let name = |member| format!("{}({:x})", cluster.name(member), cluster.member_id(member));
+    let why = format!(
+        "leadership moved from {0} to {1} because {0} had no working link to {2}",
+        name(old),
+        name(new),
+        name(cut_off)
+    );
+    cluster.log(old).wait_for(0, &why).await;
+    cluster.log(new).wait_for(0, &why).await;
+    assert_eq!(cluster.leader().await, new);
+    cluster.client(cut_off).write("k", "v").await.unwrap();
+
+    let (url, port) = (cluster.url(new), cluster.ports().client(new));
+    let degraded = format!("{} has no working link to {}", name(old), name(cut_off));
+    eventually("the status and the console name the member and the reason", || async {
+        let arguments = ["--endpoints", &url, "status", "-w", "json"];
+        let status = Command::new(raftctl()).args(arguments).output().await.unwrap();
+        let console = http(port, "GET", "/console/state").await.unwrap().body;
+        let printed = [status.stdout, status.stderr].map(|text| String::from_utf8(text).unwrap());
+        let is_shown = |text: &String| text.contains(&why) && text.contains(&degraded);
+        let is_everywhere = printed.iter().all(is_shown) && is_shown(&console);
+        if is_everywhere { Ok(()) } else { Err(printed.concat() + &console) }
+    })
+    .await;
+    let status = cluster.client(new).status(pb::StatusRequest {}).await.unwrap();
+    assert!(status.errors.is_empty(), "a warning isn't an error: {status:?}");
+    let metrics = http(cluster.ports().client(old), "GET", "/metrics").await.unwrap().body;
+    assert!(metrics.contains(r#"raft_leader_moves_total{reason="partly_connected"} 1"#));
+
+    let status = fixed.client(fixed_leader).status(pb::StatusRequest {}).await.unwrap();
+    assert_eq!(status.leader, fixed.member_id(fixed_leader));
 }
 
 /// Clients of a leader that stops connect to another member at the moment when there is no leader.

@@ -180,6 +180,12 @@ pub(super) const ROWS: &[Row] = &[
          or peer URLs. Use the same list on all members.",
     ),
     switch(
+        Group::Clustering,
+        "no-leader-placement",
+        "Don't compare the members' round trips, and don't move leadership away from a slow \
+         member. Use the same setting on all members.",
+    ),
+    switch(
         Group::Healing,
         "self-operation",
         "Let the cluster maintain itself: --initial-cluster-state defaults to 'auto', and old \

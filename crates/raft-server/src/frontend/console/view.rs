@@ -11,6 +11,7 @@ use raft_api::EtcdError;
 use raft_api::membership::{MemberState, Promotion, ShowResponse};
 use raft_api::tonic::Status;
 use raft_runtime::monitoring::{CatchUp, CatchUpStep};
+use raft_runtime::placement::MoveReason;
 use raft_runtime::{
     DurationStats, EntryId, Event, EventRecord, Limits, Membership, Metrics, NodeId,
     ProgressStatus, Stage, Status as NodeStatus,
@@ -73,6 +74,7 @@ pub(super) async fn own_view(member: &Arc<Member>, machine: &Machine) -> Result<
         "values": values(member),
         "is_corrupt": member.corrupt.is_set(),
         "troubles": member.trouble_messages(),
+        "warnings": member.warnings(),
         "decisions": decisions,
         "backups": backups(member),
         // The page of a member of version 0.2 draws its bar from these two.
@@ -93,9 +95,18 @@ fn catch_up(progress: CatchUp) -> Value {
 /// What this member has decided by itself, as a leader or not.
 fn decisions(member: &Member, events: &[EventRecord]) -> Vec<Value> {
     let of_leader = events.iter().filter_map(|event| {
-        let Event::Decided(decision) = &event.what else { return None };
+        let text = if let Event::Decided(decision) = &event.what {
+            member.describe_decision(decision)
+        } else if let Event::LeaderMoved(moved) = &event.what
+            && moved.from == member.raft.id()
+            && moved.reason != MoveReason::Operator
+        {
+            member.with_names(&moved.to_string())
+        } else {
+            return None;
+        };
         let at = event.at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Some((millis(at), member.describe_decision(decision)))
+        Some((millis(at), text))
     });
     let all = of_leader.chain(member.decisions.kept());
     all.map(|(at, text)| json!({ "at": at, "text": text })).collect()

@@ -40,6 +40,8 @@ enum Values {
     Constant(f64),
     /// Starts at zero and grows by this much each minute.
     Rising(u32),
+    /// Zero, and then one for the last 20 minutes.
+    Recent,
     /// Only the first sample exists.
     Vanished,
 }
@@ -98,6 +100,7 @@ impl Series {
         let values = match self.values {
             Values::Constant(value) => format!("{value}+0x{MINUTES}"),
             Values::Rising(step) => format!("0+{step}x{MINUTES}"),
+            Values::Recent => format!("0+0x{} 1+0x19", MINUTES - 20),
             Values::Vanished => "1".to_owned(),
         };
         let series = format!(r#"{name}{{job="raftd",instance="m{}",{labels}"#, self.member);
@@ -293,6 +296,10 @@ const WARNINGS: &[(&str, Values, &str)] = &[
         "RaftCommitSlow",
     ),
     (r#"raft_sync_seconds_bucket{le="+Inf""#, Values::Rising(100), "RaftSyncSlow"),
+    ("raftd_disk_is_slow", ON, "RaftSyncSlow"),
+    (r#"raft_member_degraded{reason="slow""#, Values::Recent, "RaftMemberSlow"),
+    (r#"raft_member_degraded{reason="partly_connected""#, ON, "RaftLinkDown"),
+    ("raft_leader_moves_total", Values::Rising(1), "RaftLeaderMoved"),
     ("raft_commit_index", HUGE, "RaftApplyBehind"),
     ("raft_queue_bytes{", HUGE, "RaftQueueNearlyFull"),
     ("raft_proposals_failed_total", Values::Rising(100), "RaftProposalsFail"),
@@ -332,6 +339,9 @@ async fn a_healthy_cluster_fires_nothing_and_each_condition_fires_its_alert() {
             tests.push(healthy.clone().with(prefix, *values).expecting(severity, &[alert]));
         }
     }
+    // A member in a distant region is always slow.
+    let distant = healthy.clone().with(r#"raft_member_degraded{reason="slow""#, ON);
+    tests.push(distant.expecting(".*", &[]));
     // A busy leader always has entries that aren't committed yet.
     let busy = healthy.with("raft_last_index", HUGE).with("raft_commit_index", Values::Rising(1));
     tests.push(busy.expecting(".*", &[]));

@@ -66,9 +66,9 @@ function understood(state) {
 
 function draw() {
   const now = heardAt;
-  const { head, trouble, reported, wait, means } = situation(latest);
+  const { head, trouble, reported, warned, wait, means } = situation(latest);
   tell(at("headline"), head, { trouble, wait });
-  tell(at("situation"), means, { reported });
+  tell(at("situation"), means, { reported, warned });
   at("cluster").dataset.phase = latest.leader ? "led" : "leaderless";
   document.title = `${head} raftd cluster ${latest.cluster}`;
   drawRate(now);

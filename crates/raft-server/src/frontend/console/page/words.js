@@ -48,6 +48,8 @@ export function situation(cluster) {
   // Each member sends the messages for its own health conditions, with their remedies.
   const reported = members
     .flatMap(({ name, view, trouble }) => (trouble ? [trouble] : view?.troubles ?? []).map((sentence) => `${name} reports: ${sentence}.`)).join("\n");
+  // A warning names the member that it's about, and several members may send the same one.
+  const warned = [...new Set(members.flatMap(({ view }) => view?.warnings ?? []))].map((warning) => `Warning: ${warning}.`).join("\n");
   const steps = members.filter((member) => member.isBehind && member.view?.catch_up).map(({ name, view }) => ` ${name} is ${view.catch_up.text}.`);
   const wait = late.length ? `${verb(late, "is", "are")} catching up.${steps.join("")}` : "";
   const majority = ({ voters }) => Math.floor(voters / 2) + 1;
@@ -60,7 +62,7 @@ export function situation(cluster) {
     : full.length ? "Only reads and deletes are allowed. Delete keys and compact old revisions, or raise the quota."
     : spare === 0 ? "Tolerates no more failures."
       : `Tolerates ${counted(spare, "failure")}.`;
-  return { head, trouble, reported, wait, means };
+  return { head, trouble, reported, warned, wait, means };
 }
 
 const WHY = {
