@@ -257,10 +257,10 @@ fn chunk_frame(number: u8, content: u8) -> Vec<u8> {
 /// Starts node 1 with a listener in the place of node 2. The idle timeout is so long that the
 /// window doesn't depend on the speed of the machine.
 async fn patient_fetcher() -> (TcpTransport, Arrivals, tokio::net::TcpListener) {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let config = TcpConfig { fetch_idle_max: Duration::from_hours(1), ..TcpConfig::default() };
     let (one, at_one) = start(1, config);
-    one.set_roster(peer_list(&[(2, &listener.local_addr().unwrap().to_string())]));
+    one.set_roster(peer_list(&[(2, &listener.local_addr().expect("it is bound").to_string())]));
     (one, at_one, listener)
 }
 
