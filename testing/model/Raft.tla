@@ -361,7 +361,9 @@ Learn(n, index) ==
 
 -----------------------------------------------------------------------------
 (* The properties of Figure 3. State Machine Safety follows from them,     *)
-(* because a node applies only what some leader has committed.             *)
+(* because a node applies only what some leader has committed. Learn and   *)
+(* Commit don't require the entry on the node's own disk, so that holds    *)
+(* for a node that applies entries ahead of its disk, too.                 *)
 
 ElectionSafety == \A a \in leaders : \A b \in leaders : a.term = b.term => a = b
 

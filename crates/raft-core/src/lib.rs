@@ -186,9 +186,9 @@ pub use self::state::RaftState;
 #[doc(hidden)]
 pub use self::state_machine::BlobStore;
 pub use self::state_machine::{
-    Awaited, Blob, BlobId, Durable, FatalError, Fingerprint, InMemoryStateMachine, SnapshotCursor,
-    SnapshotError, SnapshotItems, SnapshotPart, SnapshotParts, SnapshotSource, Splittable,
-    StateMachine, StateMachineCodec,
+    ApplyWhen, Awaited, Blob, BlobId, Durable, FatalError, Fingerprint, InMemoryStateMachine,
+    SnapshotCursor, SnapshotError, SnapshotItems, SnapshotPart, SnapshotParts, SnapshotSource,
+    Splittable, StateMachine, StateMachineCodec,
 };
 pub use self::status::{
     Counters, ElectionCause, ProgressMode, ProgressStatus, RoleCause, RoleName, Status, Usage,

@@ -116,6 +116,17 @@ pub const REGISTRY: &[Mark] = &[
         "apply-backlog-full",
         "Committed entries wait to be applied because the state machine is slow.",
     ),
+    rare("applied-before-durable", "A node applies a committed entry that its own disk lacks."),
+    rare("apply-too-far-ahead", "A node stops applying because its disk is too far behind."),
+    rare(
+        "capture-waits-for-disk",
+        "A snapshot waits until the entries that it covers are durable.",
+    ),
+    rare("split-waits-for-disk", "A step of a split waits until its entry is durable."),
+    rare(
+        "power-lost-ahead-of-disk",
+        "A simulated node loses power after it has applied more entries than it has synced.",
+    ),
     rare(
         "read-before-first-commit",
         "A read waits until the leader has committed an entry in its own term.",
@@ -239,6 +250,10 @@ pub const REGISTRY: &[Mark] = &[
     rare("slow-leader-transferred", "A slow or partly connected leader transfers leadership."),
     rare("slow-leader-resigned", "A slow leader resigns because its transfer timed out."),
     rare("full-leader-transferred", "A leader with a full disk transfers leadership."),
+    rare(
+        "leader-outlasts-stalled-disk",
+        "A leader with a stalled disk keeps leading, because nothing waits for that disk.",
+    ),
     rare("leader-with-stalled-disk", "A leader steps down because its disk is stalled."),
     rare(
         "read-confirmed-by-its-request",

@@ -25,10 +25,10 @@ use crate::role::transition::Transition;
 use crate::server_state::ServerState;
 use crate::state::RaftState;
 use crate::{
-    Applied, ApplyJob, Captured, ConfigError, Counters, Deadline, DeadlineReason, Decision, Fetch,
-    Fetched, Founding, Incarnation, Load, Loaded, Member, Membership, Message, NodeId, Notice,
-    Peer, Persist, Persisted, RaftConfig, RefusedProposal, Restored, RoleCause, Status, Ticket,
-    Time, Trouble, Usage,
+    Applied, ApplyJob, ApplyWhen, Captured, ConfigError, Counters, Deadline, DeadlineReason,
+    Decision, Fetch, Fetched, Founding, Incarnation, Load, Loaded, Member, Membership, Message,
+    NodeId, Notice, Peer, Persist, Persisted, RaftConfig, RefusedProposal, Restored, RoleCause,
+    Status, Ticket, Time, Trouble, Usage,
 };
 
 /// The Raft protocol state of one node in one group.
@@ -148,6 +148,13 @@ impl RaftNode {
     /// [`handle_room`](Self::handle_room).
     pub fn reserve_for(&mut self, uses_reserve: Option<fn(&[u8]) -> bool>) {
         self.state.server.host.uses_reserve = uses_reserve;
+    }
+
+    /// Sets whether committed entries wait for this node's own disk before they're applied, which
+    /// they do by default. Pass what your state machine's
+    /// [`apply_when`](crate::StateMachine::apply_when) returns, before you take the first job.
+    pub const fn set_apply_when(&mut self, when: ApplyWhen) {
+        self.state.server.set_apply_when(when);
     }
 
     /// Sets whether this node avoids being the leader.

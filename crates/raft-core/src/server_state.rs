@@ -238,8 +238,8 @@ impl ServerState {
         self.epoch
     }
 
-    /// Whether the oldest write has been pending for an election timeout: such a node neither leads
-    /// nor campaigns.
+    /// Whether the oldest write has been pending for an election timeout. Such a node doesn't
+    /// campaign, and it leads only for as long as `Leader::must_step_down_for_disk` allows.
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let limit = self.config.election_timeout_max;
         self.log.oldest_write().is_some_and(|begun| self.now.since(begun) >= limit)
@@ -468,6 +468,7 @@ impl ServerState {
     pub(crate) fn finish_write(&mut self, persisted: Persisted) {
         self.base_write.take_if(|write| *write == persisted.id);
         self.log.finish_write(persisted);
+        self.recount_ahead_bytes();
         // Committed entries may be evicted before they are applied, because they can be loaded
         // again. So a slow state machine does not fill the memory.
         self.log.evict(self.log_cache_bytes_max, self.commit_index);

@@ -91,7 +91,8 @@ pub trait StateMachine: Send + 'static {
     ///
     /// At this point, the state includes every entry up to `last`. If you keep your data on disk,
     /// write the changes and `last` here in one transaction. You don't need to sync the
-    /// transaction, because the log is already durable.
+    /// transaction, because the log is already durable unless you override
+    /// [`apply_when`](Self::apply_when).
     ///
     /// # Errors
     ///
@@ -107,6 +108,16 @@ pub trait StateMachine: Send + 'static {
     /// other nodes think that their leader has failed.
     fn is_quick(&self, _command: &[u8]) -> bool {
         false
+    }
+
+    /// Returns whether committed entries must be on this node's own disk before they're applied.
+    /// The node calls this method once at startup, and the default is [`ApplyWhen::Durable`].
+    ///
+    /// Return [`ApplyWhen::Committed`] if your state lives in memory, so that a slow disk doesn't
+    /// delay this node's callers. The node ignores that choice if you implement
+    /// [`durable`](Self::durable) or if [`applied`](Self::applied) returns an entry.
+    fn apply_when(&self) -> ApplyWhen {
+        ApplyWhen::Durable
     }
 
     /// Runs a read-only query against the current state and returns the result.
@@ -204,6 +215,22 @@ pub trait Durable {
 
     /// Deletes all data and records, which resets the state machine to its initial state.
     fn delete(&mut self) -> Result<(), FatalError>;
+}
+
+/// The earliest moment at which a node applies a committed entry.
+///
+/// Either way, an applied entry is durable on a majority of the voters, so no crash can undo it.
+/// The difference is whether this node has to be part of that majority.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum ApplyWhen {
+    /// The entry must also be durable in this node's own log. A state machine that keeps its data
+    /// across restarts needs this, because its data must never get ahead of the log.
+    #[default]
+    Durable,
+    /// The node doesn't wait for its own disk. After a power failure, its log may be missing
+    /// entries that it had applied. It then gets the same entries from the leader and applies them
+    /// again.
+    Committed,
 }
 
 /// Whether a caller on this node is waiting for a command's result.

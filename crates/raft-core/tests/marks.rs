@@ -24,7 +24,8 @@ fn every_mark_has_a_name_of_its_own_and_a_sentence() {
 /// What the registry lists is in the sources, and what is in the sources is listed.
 #[test]
 fn every_mark_is_in_the_sources() {
-    let crates = ["raft-core", "raft-storage"].map(|name| repository().join("crates").join(name));
+    let crates = ["raft-core", "raft-storage", "raft-sim"]
+        .map(|name| repository().join("crates").join(name));
     let sources: Vec<_> = crates.iter().flat_map(|path| files(&path.join("src"), "rs")).collect();
     let found = names_in("mark", &sources);
     let listed: BTreeSet<String> = REGISTRY.iter().map(|mark| mark.name.to_owned()).collect();

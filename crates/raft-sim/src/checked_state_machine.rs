@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raft_core::{
-    Durable, EntryId, FatalError, Index, NodeId, SnapshotError, SnapshotPart, SnapshotParts,
-    SnapshotSource, Splittable, StateMachine,
+    ApplyWhen, Durable, EntryId, FatalError, Index, NodeId, SnapshotError, SnapshotPart,
+    SnapshotParts, SnapshotSource, Splittable, StateMachine,
 };
 
 use crate::choice::mix;
@@ -325,6 +325,10 @@ impl<M: StateMachine> StateMachine for CheckedStateMachine<M> {
             self.note_state(last, &self.state_machine, " from a snapshot");
         }
         self.state_machine.end_batch(last)
+    }
+
+    fn apply_when(&self) -> ApplyWhen {
+        self.state_machine.apply_when()
     }
 
     fn query(&self, query: &[u8]) -> Bytes {

@@ -129,7 +129,12 @@ pub const REGISTRY: &[Mutant] = &[
         "In response to a heartbeat, a follower acknowledges entries that aren't durable yet.",
     ),
     mutant("R14a", "SMS EO", "Committed entries that don't fit in an apply batch are skipped."),
-    mutant("R14b", "DUR", "A node applies entries before they are durable on its own disk."),
+    mutant("R14b", "DUR", "A state machine with files gets entries before they are in the log."),
+    mutant(
+        "R14c",
+        "DUR",
+        "A node takes a snapshot of entries that aren't durable on its own disk.",
+    ),
     mutant("R15", "LM SMS", "Truncating the log leaves the removed entries in the cache."),
     mutant("R16", "LIVE", "An uncommitted entry from an earlier term blocks all commits."),
     mutant(

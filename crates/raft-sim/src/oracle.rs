@@ -20,8 +20,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use raft_core::{
-    AppendResult, Body, Entry, EntryId, HardState, Incarnation, Index, Membership, Message, NodeId,
-    Payload, PayloadKind, RaftState, Restored, Role, SessionLimits, Term, Ticket,
+    AppendResult, ApplyWhen, Body, Entry, EntryId, HardState, Incarnation, Index, Membership,
+    Message, NodeId, Payload, PayloadKind, RaftState, Restored, Role, SessionLimits, Term, Ticket,
 };
 
 pub(crate) use self::election_rules::ElectionRules;
@@ -615,9 +615,9 @@ impl Oracle {
 
     // State machines.
 
-    /// Checks State Machine Safety: a node applies committed entries in order, and none that its
-    /// disk may lose.
-    pub(crate) fn check_applied(&mut self, node: NodeId, entry: &Entry) -> Check {
+    /// Checks State Machine Safety: a node applies committed entries in order. An entry must also
+    /// be on the node's own disk if the state machine asks for that, or if it's a step of a split.
+    pub(crate) fn check_applied(&mut self, node: NodeId, entry: &Entry, when: ApplyWhen) -> Check {
         if self.is_forked {
             return Ok(());
         }
@@ -638,10 +638,24 @@ impl Oracle {
             }
             None => return fault(format!("{node} applies {id}, which is not committed")),
         }
-        if self.images[machine_of(node)].log.get(at(id.index) - 1) == Some(&id.term) {
+        let may_be_ahead = when == ApplyWhen::Committed && !entry.payload.is_split();
+        if may_be_ahead || self.is_on_own_disk(node, id) {
             return Ok(());
         }
         fault(format!("{node} applies {id} before the entry is durable on its own disk"))
+    }
+
+    /// Checks that a node starts no snapshot that is ahead of its durable log.
+    pub(crate) fn check_capture(&self, node: NodeId, last: EntryId) -> Check {
+        if self.is_forked || self.is_on_own_disk(node, last) {
+            return Ok(());
+        }
+        let text = format!("{node} starts a snapshot of {last} before that entry is on its disk");
+        Err(Failure::on_node("snapshots", node, text))
+    }
+
+    fn is_on_own_disk(&self, node: NodeId, id: EntryId) -> bool {
+        self.images[machine_of(node)].log.get(at(id.index) - 1) == Some(&id.term)
     }
 
     /// Notes that a state machine was restored from a snapshot that ends at `covered`.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use raft_core::codec::put_varint;
 use raft_core::{
-    Checksum, EntryId, FatalError, GroupId, InMemoryStateMachine, SnapshotCursor, SnapshotError,
-    SnapshotSource, Splittable, StateMachine,
+    ApplyWhen, Checksum, EntryId, FatalError, GroupId, InMemoryStateMachine, SnapshotCursor,
+    SnapshotError, SnapshotSource, Splittable, StateMachine,
 };
 
 use crate::check::Plan;
@@ -71,6 +71,10 @@ impl Shard {
 impl StateMachine for Shard {
     fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
         if self.serves(command) { self.map.apply(id, command) } else { Ok(ELSEWHERE.into()) }
+    }
+
+    fn apply_when(&self) -> ApplyWhen {
+        ApplyWhen::Committed
     }
 
     fn query(&self, query: &[u8]) -> Bytes {

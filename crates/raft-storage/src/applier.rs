@@ -24,10 +24,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use raft_core::codec::{decode_membership, put_varint};
 use raft_core::{
-    Applied, Apply, Awaited, BlobStore, Capture, Checksum, Entry, EntryId, Execution, FatalError,
-    Fingerprint, GroupId, Index, Payload, PayloadKind, Restore, SessionError, SessionTable,
-    SessionTag, SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotPart, SnapshotSource,
-    Splittable, StateMachine, Ticket,
+    Applied, Apply, ApplyWhen, Awaited, BlobStore, Capture, Checksum, Entry, EntryId, Execution,
+    FatalError, Fingerprint, GroupId, Index, Payload, PayloadKind, Restore, SessionError,
+    SessionTable, SessionTag, SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotPart,
+    SnapshotSource, Splittable, StateMachine, Ticket,
 };
 
 pub use self::effects::{Effect, Effects, LogPosition, Placing};
@@ -191,6 +191,15 @@ impl Applier {
     /// Returns the state machine's [`SnapshotError`].
     pub fn try_snapshot(mut self, source: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         if self.is_on_disk() { Ok(()) } else { self.machine.restore(&mut open(source)?.2) }
+    }
+
+    /// Returns the value to pass to
+    /// [`RaftNode::set_apply_when`](raft_core::RaftNode::set_apply_when).
+    ///
+    /// A state machine that stores its own position always waits for the log, whatever it asks for.
+    /// Otherwise, a power failure could leave it at an entry that the log doesn't have.
+    pub fn apply_when(&mut self) -> ApplyWhen {
+        if self.is_on_disk() { ApplyWhen::Durable } else { self.machine.apply_when() }
     }
 
     fn is_on_disk(&mut self) -> bool {

@@ -493,7 +493,7 @@ impl Leader {
             mark!("leader-without-quorum");
             return Transition::Follow { leader: None, cause: RoleCause::QuorumLost };
         }
-        if state.is_disk_stalled() {
+        if self.must_step_down_for_disk(state) {
             mark!("leader-with-stalled-disk");
             out.notice(Notice::DiskStalled);
             self.resign(state, out);

@@ -1,6 +1,14 @@
 //! Jobs for the state machine: applying committed entries, and capturing and installing snapshots.
 //!
-//! The applied index never exceeds the commit index or the durable mark.
+//! A committed entry is durable on a majority, but this node may not be part of that majority.
+//! Suppose that its disk has entries up to 10 when it learns that 15 is committed. With
+//! [`ApplyWhen::Durable`], it applies up to 10 and waits. With [`ApplyWhen::Committed`], it applies
+//! up to 15 and responds to its callers. If the power fails now, the node restarts with 10 entries
+//! and an empty state machine, and the leader sends it 11 to 15 again.
+//!
+//! That is safe as long as nothing else on the disk depends on entries 11 to 15. So a job that
+//! makes the host store something always waits until the log is durable up to that job. There are
+//! three such jobs: a capture, a restore, and a step of a split, which writes a new group.
 
 use alloc::boxed::Box;
 use core::mem;
@@ -11,15 +19,21 @@ use crate::log::Cached;
 use crate::outbox::Outbox;
 use crate::output::LoadPurpose;
 use crate::{
-    Applied, Apply, ApplyJob, Capture, Captured, Entries, EntryId, Index, Load, Notice, Restore,
-    SnapshotMeta,
+    Applied, Apply, ApplyJob, ApplyWhen, Capture, Captured, Entries, Entry, EntryId, Index, Load,
+    Notice, Restore, SnapshotMeta,
 };
 
 /// The entries on their way to the state machine.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Applying {
+    when: ApplyWhen,
     /// The last entry that was handed out.
     handed: Index,
+    /// The size of the entries that were handed out and aren't durable here.
+    ahead_bytes: u64,
+    /// The entry that the next job is waiting for, if it's above the durable mark. It stays zero
+    /// with [`ApplyWhen::Durable`], where every job waits.
+    needs_durable: Index,
     pub(super) backlog_bytes: u64,
     /// Loaded from the disk to be applied next.
     loaded: Entries,
@@ -34,7 +48,7 @@ impl Applying {
 
 impl ServerState {
     /// Takes the next job for the state machine: an installed snapshot, a capture that is due, or
-    /// the next committed entries. A job never contains anything that is not durable here.
+    /// the next committed entries.
     pub(crate) fn take_apply(&mut self, out: &mut Outbox) -> Option<ApplyJob> {
         let durable = self.log.durable();
         if let Some(snapshot) = self.compaction.restore() {
@@ -49,14 +63,37 @@ impl ServerState {
             self.apply.loaded = Entries::default();
             return Some(ApplyJob::Restore(Restore { snapshot }));
         }
-        if let Some(capture) = self.take_capture() {
+        if let Some(capture) = self.due_capture() {
+            // Later entries wait as well, because the capture needs the state at this entry.
+            if durable < capture.last_included.index {
+                mark!("capture-waits-for-disk");
+                self.apply.needs_durable = capture.last_included.index;
+                return None;
+            }
+            self.compaction.begin_capture();
             return Some(ApplyJob::Capture(capture));
         }
-        let limits = &self.config.limits;
-        let upto = self.commit_index.min(durable).min(self.log.intact());
+        self.take_entries(out).map(ApplyJob::Apply)
+    }
+
+    /// Takes the next committed entries, if the state machine may have them now.
+    fn take_entries(&mut self, out: &mut Outbox) -> Option<Apply> {
+        let (limits, durable) = (&self.config.limits, self.log.durable());
+        let reach = match self.apply.when {
+            ApplyWhen::Durable => self.commit_index.min(durable),
+            ApplyWhen::Committed => self.commit_index,
+        };
+        let upto = reach.min(self.log.intact());
         let full = self.apply.backlog_bytes >= limits.apply_backlog_bytes_max;
         mark!("apply-backlog-full", full && self.apply.handed < upto);
         if self.apply.handed >= upto || full {
+            return None;
+        }
+        // Entries stay in memory until they're durable, so callers must not outrun the disk
+        // forever. The limit is the one that a leader puts on a follower's unacknowledged entries.
+        if self.apply.ahead_bytes >= limits.inflight_bytes_max {
+            mark!("apply-too-far-ahead");
+            self.apply.needs_durable = durable.next();
             return None;
         }
         let first = self.apply.handed.next();
@@ -65,12 +102,46 @@ impl ServerState {
             Cached::Entries(entries) => entries,
             Cached::OnDisk if !self.apply.loaded.is_empty() => mem::take(&mut self.apply.loaded),
             Cached::OnDisk => {
-                self.load_for_apply(first, upto, out);
+                // Above the durable mark, the disk may still have entries that were replaced.
+                self.load_for_apply(first, upto.min(durable), out);
                 return None;
             }
             Cached::Compacted => unreachable!("the base is never above what was applied"),
         };
-        Some(ApplyJob::Apply(self.hand_out(entries, first)))
+        let entries = self.stop_before_split(entries)?;
+        Some(self.hand_out(entries, first))
+    }
+
+    /// Cuts a batch before the first step of a split that isn't durable here. Returns `None` if
+    /// that leaves nothing.
+    fn stop_before_split(&mut self, entries: Entries) -> Option<Entries> {
+        let durable = self.log.durable();
+        let must_wait = |entry: &Entry| entry.id.index > durable && entry.payload.is_split();
+        let Some(count) = entries.iter().position(must_wait) else { return Some(entries) };
+        mark!("split-waits-for-disk");
+        self.apply.needs_durable = entries[count].id.index;
+        (count > 0).then(|| entries.part(0..count))
+    }
+
+    /// Whether the state machine gets committed entries even though the disk doesn't have them.
+    pub(crate) fn applies_without_disk(&self) -> bool {
+        self.apply.when == ApplyWhen::Committed && self.apply.needs_durable <= self.log.durable()
+    }
+
+    /// The size of the entries in `(after, upto]` that aren't durable here.
+    fn undurable_bytes(&self, after: Index, upto: Index) -> u64 {
+        let after = after.max(self.log.durable());
+        if after < upto { self.log.cost(after, upto) } else { 0 }
+    }
+
+    /// Updates how far the state machine is ahead of the disk, after the durable mark has moved.
+    pub(super) fn recount_ahead_bytes(&mut self) {
+        self.apply.ahead_bytes = self.undurable_bytes(Index::ZERO, self.apply.handed);
+    }
+
+    /// Sets whether committed entries wait for this node's disk.
+    pub(crate) const fn set_apply_when(&mut self, when: ApplyWhen) {
+        self.apply.when = when;
     }
 
     fn load_for_apply(&mut self, first: Index, upto: Index, out: &mut Outbox) {
@@ -86,6 +157,8 @@ impl ServerState {
     fn hand_out(&mut self, entries: Entries, first: Index) -> Apply {
         assert!(entries[0].id.index == first, "entries are applied in order and without gaps");
         let last = entries.last().expect("it is not empty").id.index;
+        mark!("applied-before-durable", last > self.log.durable());
+        self.apply.ahead_bytes += self.undurable_bytes(self.apply.handed, last);
         let cost = entries.cost();
         self.apply.handed = last;
         self.apply.backlog_bytes += cost;
@@ -96,7 +169,7 @@ impl ServerState {
     }
 
     /// A snapshot of everything handed out so far, if it is due.
-    fn take_capture(&mut self) -> Option<Capture> {
+    fn due_capture(&self) -> Option<Capture> {
         let (last, handed) = (self.log.snapshot(), self.apply.handed);
         let is_due = self.compaction.is_due(self.now, last, handed, &self.config.snapshots);
         if !is_due || !self.is_snapshot_recorded() {
@@ -106,7 +179,6 @@ impl ServerState {
         // A joining node does not know the membership before the first one in its log.
         let known = self.log.membership_at(handed).filter(|known| !known.is_empty());
         let membership = known?.clone();
-        self.compaction.begin_capture();
         Some(Capture { last_included: EntryId::new(term, handed), membership })
     }
 

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 
 use super::{
-    Awaited, BlobStore, Durable, FatalError, Fingerprint, SnapshotError, SnapshotSource,
+    ApplyWhen, Awaited, BlobStore, Durable, FatalError, Fingerprint, SnapshotError, SnapshotSource,
     Splittable, StateMachine,
 };
 use crate::EntryId;
@@ -30,6 +30,10 @@ impl StateMachine for Box<dyn StateMachine> {
 
     fn is_quick(&self, command: &[u8]) -> bool {
         (**self).is_quick(command)
+    }
+
+    fn apply_when(&self) -> ApplyWhen {
+        (**self).apply_when()
     }
 
     fn query(&self, query: &[u8]) -> Bytes {

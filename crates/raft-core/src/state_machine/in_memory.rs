@@ -6,7 +6,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::{Checksum, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
+use crate::{
+    ApplyWhen, Checksum, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine,
+};
 
 /// A simple key-value state machine for examples and tests.
 ///
@@ -49,6 +51,10 @@ impl StateMachine for InMemoryStateMachine {
         let end = command.iter().position(|byte| *byte == 0).unwrap_or(command.len());
         let value = Bytes::copy_from_slice(command.get(end + 1..).unwrap_or_default());
         Ok(self.map.insert(command[..end].to_vec(), value).unwrap_or_default())
+    }
+
+    fn apply_when(&self) -> ApplyWhen {
+        ApplyWhen::Committed
     }
 
     fn query(&self, query: &[u8]) -> Bytes {

@@ -9,10 +9,11 @@
 //! recorded (`peers.rs`).
 //!
 //! Other files test what the paper leaves open: what a host relies on (`host.rs`), groups without
-//! work (`idle.rs`), the round trips that calls take (`latency.rs`), entries that a disk lost
-//! (`repair.rs`), bugs that were found once (`regressions.rs`), and the texts of errors and ids
-//! (`texts.rs`).
+//! work (`idle.rs`), the round trips that calls take (`latency.rs`), applying ahead of the disk
+//! (`applying.rs`), entries that a disk lost (`repair.rs`), bugs that were found once
+//! (`regressions.rs`), and the texts of errors and ids (`texts.rs`).
 
+mod applying;
 mod bench;
 mod disk;
 mod figure_2;

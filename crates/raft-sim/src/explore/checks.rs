@@ -70,7 +70,9 @@ impl Checks {
             }
             Effect::Wrote(summary) => oracle.check_write(node, summary)?,
             Effect::Applied(entries) => {
-                entries.iter().try_for_each(|entry| oracle.check_applied(node, entry))?;
+                for entry in entries {
+                    oracle.check_applied(node, entry, raft_core::ApplyWhen::Durable)?;
+                }
             }
         }
         Ok(())

@@ -174,7 +174,7 @@ fn commit_alone(writes: Writes) -> Check {
         }
     }
     assert_eq!(oracle.committed(), 1, "the no-op of the leader");
-    oracle.check_applied(node(1), &entry(1, 1, "another command"))
+    oracle.check_applied(node(1), &entry(1, 1, "another command"), ApplyWhen::Durable)
 }
 
 /// A leader without votes, a commit without durable copies, and an applied entry that is not the

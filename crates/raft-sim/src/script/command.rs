@@ -8,9 +8,10 @@
 //!                           (ppm of drift) and prefer=n2,n1; joining=2: this many more nodes that
 //!                           wait to be added; founding=majority|unanimous (default off): nodes ask
 //!                           before they found, and the log has a history; jitter=off: all election
-//!                           timeouts are equal; heal=500: the leader readmits a disk after this
-//!                           many milliseconds, and exchanges a voter after twice as many;
-//!                           voters=3: further members are spares
+//!                           timeouts are equal; apply=committed: nodes apply entries without
+//!                           waiting for their own disks; heal=500: the leader readmits a disk
+//!                           after this many milliseconds, and exchanges a voter after twice as
+//!                           many; voters=3: further members are spares
 //! given n1 term=6 vote=n2 [1@1 2@4]
 //!                           gives a node a disk of an earlier life, and starts it anew
 //! campaign n1               asks for an election without waiting

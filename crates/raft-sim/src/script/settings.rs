@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_core::{Founding, Healing, Limits, NodeId, RaftConfig, SnapshotPolicy};
+use raft_core::{ApplyWhen, Founding, Healing, Limits, NodeId, RaftConfig, SnapshotPolicy};
 
 use super::notation;
 use crate::choice::Choices;
@@ -18,6 +18,7 @@ pub(crate) struct Settings {
     pub(crate) parameters: Parameters,
     /// Whether memberships record which disks their voters have.
     pub(crate) records_disks: bool,
+    pub(crate) apply_when: ApplyWhen,
 }
 
 impl Settings {
@@ -47,6 +48,7 @@ impl Settings {
         let mut settings = Self {
             parameters: Parameters { swarm, founding: None, ..mildest },
             records_disks: false,
+            apply_when: ApplyWhen::Durable,
         };
         let mut joining = 0;
         for (name, value) in words {
@@ -93,6 +95,7 @@ impl Settings {
             ("jitter", "off") => parameters.election_spread = 1,
             ("forwarding", "off") => parameters.forwarding = false,
             ("record", "on" | "off") => self.records_disks = value == "on",
+            ("apply", "committed") => self.apply_when = ApplyWhen::Committed,
             ("founding", "off") => self.parameters.founding = None,
             ("founding", "majority") => self.set_founding(Founding::Majority),
             ("founding", "unanimous") => self.set_founding(Founding::Unanimous),

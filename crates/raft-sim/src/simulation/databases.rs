@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_core::{
-    Entry, EntryId, FatalError, History, HistoryId, Index, Membership, Payload, Restored,
-    SnapshotSource, Term,
+    ApplyWhen, Entry, EntryId, FatalError, History, HistoryId, Index, Membership, Payload,
+    Restored, SnapshotSource, Term,
 };
 use raft_storage::{Applier, Copies, FIRST, SnapshotManager, newest_membership};
 
@@ -36,6 +36,16 @@ impl Simulation {
         let it = &self.parameters;
         let draw = mix(it.election_ns ^ it.fault_ns.rotate_left(20) ^ it.apply_ns.rotate_left(40));
         it.past.is_none() && draw % 1_000_000 < self.setup.database_ppm
+    }
+
+    /// Decides whether a new process waits for its disk before it applies entries. One process in
+    /// four does so even if its state machine needn't, as earlier releases do.
+    pub(super) fn choose_apply_when(&self, machine: usize, applier: &mut Applier) -> ApplyWhen {
+        if let Some(script) = &self.script {
+            return script.settings.apply_when;
+        }
+        let draw = mix(self.hash[0] ^ machine as u64);
+        if draw.is_multiple_of(4) { ApplyWhen::Durable } else { applier.apply_when() }
     }
 
     /// Creates the state machine of the group in focus, and brings it to the snapshot of its log.

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use raft_core::{
-    Apply, ApplyJob, Body, EntryId, Index, Message, NodeId, Notice, Payload, Peer, RaftNode,
-    RefusalReason, RoleName, Term, Ticket, Time, Violation,
+    Apply, ApplyJob, ApplyWhen, Body, EntryId, Index, Message, NodeId, Notice, Payload, Peer,
+    RaftNode, RefusalReason, RoleName, Term, Ticket, Time, Violation,
 };
 use raft_storage::Query;
 
@@ -189,7 +189,11 @@ impl Simulation {
         let limit = Duration::from_nanos(self.parameters.election_max_ns());
         let oldest = process.written_since.front();
         let is_stalled = oldest.is_some_and(|(touched, _)| now.since(*touched) >= limit);
-        let is_owed = oldest.is_some_and(|(_, taken)| now.since(*taken) >= 2 * limit);
+        let owed_max = match process.apply_when {
+            ApplyWhen::Durable => 2 * limit,
+            ApplyWhen::Committed => 11 * limit,
+        };
+        let is_owed = oldest.is_some_and(|(_, taken)| now.since(*taken) >= owed_max);
         let known = recorded(process.raft.state().membership(), id);
         let has_other_disk = known.is_some() && known != disk;
         let misses = !process.raft.state().log().missing_entries().is_empty();
@@ -202,7 +206,7 @@ impl Simulation {
             self.group.election_rules.restart_timeout(id, now);
         }
         if after == RoleName::Leader && is_owed {
-            let text = format!("{id} leads, and its disk has owed it a write for {:?}", 2 * limit);
+            let text = format!("{id} leads, and its disk has owed it a write for {owed_max:?}");
             return Err(Failure::on_node("leadership", id, text));
         }
         let process = self.machines[machine].process_mut().expect("it was looked at above");
@@ -281,7 +285,10 @@ impl Simulation {
             is_busy = true;
             process.application_queue.push_back(match job {
                 ApplyJob::Apply(apply) => ApplicationJob::Apply(apply),
-                ApplyJob::Capture(capture) => ApplicationJob::Capture(capture),
+                ApplyJob::Capture(capture) => {
+                    self.group.oracle.check_capture(process.raft.id(), capture.last_included())?;
+                    ApplicationJob::Capture(capture)
+                }
                 ApplyJob::Restore(restore) => {
                     let source = if process.applier.holds_blobs() {
                         process.snapshots.open_without_blobs(group, restore.snapshot())
@@ -354,8 +361,9 @@ impl Simulation {
 
     fn apply(&mut self, machine: usize, apply: Apply) -> Check {
         let id = self.machines[machine].id;
+        let when = self.machines[machine].process().expect("an applying process is up").apply_when;
         for entry in apply.entries() {
-            self.group.oracle.check_applied(id, entry)?;
+            self.group.oracle.check_applied(id, entry, when)?;
         }
         self.narrate_apply(machine, &apply);
         let now = self.machines[machine].clock.at(self.now);

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::{
-    Apply, Capture, Captured, Chunk, Entry, Fetch, Fetched, Incarnation, Index, Load, NodeId,
-    Persist, RaftNode, Restore, Restored, RoleName, SnapshotError, SnapshotSource, Ticket, Time,
+    Apply, ApplyWhen, Capture, Captured, Chunk, Entry, Fetch, Fetched, Incarnation, Index, Load,
+    NodeId, Persist, RaftNode, Restore, Restored, RoleName, SnapshotError, SnapshotSource, Ticket,
+    Time,
 };
 use raft_storage::{
     Applier, FileStorage, NewGroup, Receiver, SnapshotManager, StorageError, Written,
@@ -140,6 +141,7 @@ pub(crate) struct Process {
     pub(crate) raft: RaftNode,
     pub(crate) conduct: Conduct,
     pub(crate) applier: Applier,
+    pub(crate) apply_when: ApplyWhen,
     pub(crate) snapshots: Arc<SnapshotManager>,
     pub(crate) fetch: Option<Fetching>,
     pub(crate) is_capturing: bool,

@@ -240,7 +240,7 @@ impl Simulation {
     }
 
     /// Starts the replica of the group in focus from what its disk returned.
-    fn start_replica(&mut self, machine: usize, restored: Restored, applier: Applier) -> Check {
+    fn start_replica(&mut self, machine: usize, restored: Restored, mut applier: Applier) -> Check {
         let target = &mut self.machines[machine];
         let under_way = std::mem::take(&mut target.under_way);
         // No node is configured to found a group that a split creates.
@@ -267,10 +267,13 @@ impl Simulation {
             Failure::on_node("recovery", node, format!("{node} does not start: {error}"))
         })?;
         raft.allow_log_growth(free_bytes, 0);
+        let apply_when = self.choose_apply_when(machine, &mut applier);
+        raft.set_apply_when(apply_when);
         let process = Process {
             raft,
             conduct,
             applier,
+            apply_when,
             snapshots,
             fetch: None,
             is_capturing: false,
@@ -372,6 +375,11 @@ impl Simulation {
             }
         }
         self.crashes += 1;
+        self.each_group(|simulation| {
+            let state = simulation.machines[machine].process().map(|process| process.raft.state());
+            let is_ahead = state.is_some_and(|state| state.last_applied() > state.log().durable());
+            raft_core::mark!("power-lost-ahead-of-disk", is_ahead && crash == Crash::Power);
+        });
         self.end_process(machine);
         self.record_process(machine, ProcessState::Down, why);
     }

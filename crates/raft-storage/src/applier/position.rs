@@ -1,9 +1,9 @@
 //! Whether the last entry of a state machine on disk is an entry of its log.
 //!
-//! A node applies only what its log has durably. So a log that lacks this entry was lost, set back
-//! or replaced, and the state may be of another history. Such a state answers nothing until a
-//! leader has brought the entry, and stops the node if the group turns out to lack it. A state with
-//! records names its history, so a snapshot of another one replaces it.
+//! Such a state machine gets only entries that are durable in the log. So a log that lacks this
+//! entry was lost, set back or replaced, and the state may be of another history. Such a state
+//! answers nothing until a leader has brought the entry, and stops the node if the group turns out
+//! to lack it. A state with records names its history, so a snapshot of another one replaces it.
 
 use std::sync::Arc;
 

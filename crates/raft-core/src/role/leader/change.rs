@@ -117,7 +117,7 @@ impl Leader {
             return Ok(());
         }
         // The old voters commit the change, too, and one whose disk hangs still answers.
-        if state.membership.voters().iter().any(|node| self.is_stuck(*node)) {
+        if state.membership.voters().iter().any(|node| self.is_stuck(state, *node)) {
             self.check_quorum(state, &state.membership)?;
         }
         self.check_quorum(state, target)
@@ -125,7 +125,8 @@ impl Leader {
 
     fn check_quorum(&self, state: &ServerState, target: &Membership) -> Result<(), ChangeError> {
         let voters = target.voters().iter();
-        let able = voters.filter(|node| !target.awaits_record(**node) && !self.is_stuck(**node));
+        let able =
+            voters.filter(|node| !target.awaits_record(**node) && !self.is_stuck(state, **node));
         let in_contact = able.filter(|node| self.is_in_contact(state, **node)).count();
         let needed = quorum::majority(target.voters().len());
         if in_contact < needed {

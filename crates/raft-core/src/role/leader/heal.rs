@@ -181,6 +181,7 @@ impl Leader {
         let voters = state.membership.voters();
         let is_in_doubt = |node: &&NodeId| {
             self.unhealthy_for(state, **node).is_some()
+                || self.is_stuck(state, **node)
                 || self.progress.get(node).is_some_and(Progress::is_unreachable)
         };
         let doubts = voters.iter().filter(is_in_doubt).count();

@@ -1,5 +1,6 @@
 //! The one test of a member's health: it answers, and makes entries durable in time. A member whose
-//! disk hangs or is full still answers heartbeats, but helps to commit nothing.
+//! disk hangs or is full still answers heartbeats, but helps to commit nothing. That includes the
+//! leader, which keeps leading through a short stall of its disk if the group can do without it.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -7,6 +8,10 @@ use core::time::Duration;
 use super::Leader;
 use crate::server_state::ServerState;
 use crate::{Index, NodeId, Time};
+
+/// A leader whose disk has been stalled for this many of the longest election timeouts steps down
+/// even if nothing waits for the disk. It can't serve a lagging follower from its log or snapshot.
+const STALL_TIMEOUTS_MAX: u32 = 10;
 
 /// What the heartbeats have shown of a follower.
 #[derive(Clone, Debug, Default, Hash)]
@@ -41,8 +46,9 @@ impl Leader {
             state.membership.is_voter(*node)
                 && self.unhealthy_for(state, *node) >= Some(state.config.election_timeout_min)
         };
-        let unhealthy: Vec<NodeId> =
-            self.progress.iter().map(|it| *it.0).filter(is_unhealthy).collect();
+        let followers = self.progress.iter().map(|(node, _)| *node).filter(is_unhealthy);
+        let leader = (state.is_disk_stalled() && state.is_voter()).then_some(state.me.node);
+        let unhealthy: Vec<NodeId> = followers.chain(leader).collect();
         // A lost peer must not make thousands of idle groups send reports.
         let is_news = unhealthy != state.unhealthy && state.config.idle_interval().is_none();
         for progress in self.progress.values_mut() {
@@ -55,8 +61,34 @@ impl Leader {
         state.unhealthy = unhealthy;
     }
 
-    /// Whether a follower still owes an entry that is overdue.
-    pub(super) fn is_stuck(&self, node: NodeId) -> bool {
+    /// Whether this leader's disk is stalled, and stepping down is better than waiting for it.
+    ///
+    /// While healthy followers commit the entries and this node applies them, a stall delays no
+    /// caller. An election would: this node can't even forward a proposal in a new term until its
+    /// disk has stored that term.
+    pub(super) fn must_step_down_for_disk(&self, state: &ServerState) -> bool {
+        if !state.is_disk_stalled() {
+            return false;
+        }
+        let is_healthy_follower = |node| {
+            let counts = self.progress.get(&node).is_some_and(|progress| progress.counts(state));
+            counts && self.unhealthy_for(state, node).is_none()
+        };
+        let stall_max = STALL_TIMEOUTS_MAX * state.config.election_timeout_max;
+        let is_brief =
+            state.log.oldest_write().is_some_and(|begun| state.now.since(begun) < stall_max);
+        let can_wait = is_brief
+            && state.applies_without_disk()
+            && state.membership.has_quorum(is_healthy_follower);
+        mark!("leader-outlasts-stalled-disk", can_wait);
+        !can_wait
+    }
+
+    /// Whether a member still owes an entry that is overdue.
+    pub(super) fn is_stuck(&self, state: &ServerState, node: NodeId) -> bool {
+        if node == state.me.node {
+            return state.is_disk_stalled();
+        }
         let progress = self.progress.get(&node);
         progress.is_some_and(|it| it.health.is_overdue && it.match_index() < it.health.owed.0)
     }
