@@ -6,9 +6,9 @@
 /// Supporting types for your state machine: snapshots, session requests, and schema checks.
 pub mod application {
     pub use raft_core::{
-        Awaited, Blob, BlobId, Durable, EntryId, Fingerprint, InMemoryStateMachine, Index,
-        SessionTag, SnapshotCursor, SnapshotItems, SnapshotMeta, SnapshotPart, SnapshotParts,
-        SnapshotSource, Splittable, Term,
+        ApplyWhen, Awaited, Blob, BlobId, Durable, EntryId, Fingerprint, InMemoryStateMachine,
+        Index, SessionTag, SnapshotCursor, SnapshotItems, SnapshotMeta, SnapshotPart,
+        SnapshotParts, SnapshotSource, Splittable, Term,
     };
     pub use raft_storage::blob_id;
 

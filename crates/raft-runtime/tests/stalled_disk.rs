@@ -1,14 +1,17 @@
-//! A disk that hangs without an error: its node gives up leadership.
+//! A disk that hangs without an error: its node keeps serving, and eventually gives up leadership.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use raft_runtime::feed::Change;
 use raft_runtime::{
-    FileStorage, InMemoryStateMachine, Loopback, Outcome, Raft, RaftConfig, RoleName,
+    Builder, FileStorage, InMemoryStateMachine, Loopback, Outcome, Raft, RaftConfig, RoleName,
+    State,
 };
 use raft_storage::FileOptions;
 use raft_storage::disk::{Environment, RealDisk};
+use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use crate::hooked_disk::{Hooked, Hooks};
@@ -36,12 +39,12 @@ impl Hooks for Gate {
     }
 }
 
-/// Starts three nodes and commits a write. Also returns the position of the leader.
-async fn start(election_timeout: Duration) -> (Vec<Raft>, Vec<Gate>, usize, Vec<TempDir>) {
+/// Prepares three nodes, each with a gate on its disk.
+fn builders(election_timeout: Duration) -> (Vec<Builder>, Vec<Gate>, Vec<TempDir>) {
     let network = Loopback::network();
     let directories: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let gates: Vec<Gate> = (0..3).map(|_| Gate::default()).collect();
-    let mut nodes: Vec<Raft> = Vec::new();
+    let mut builders = Vec::new();
     for id in 1..=3 {
         let at = usize::try_from(id - 1).expect("small");
         let peers = (1..=3).filter(|peer| *peer != id).collect();
@@ -52,13 +55,16 @@ async fn start(election_timeout: Duration) -> (Vec<Raft>, Vec<Gate>, usize, Vec<
         let (root, options) = (directories[at].path(), FileOptions::default());
         let environment = Environment::system().unwrap();
         let storage = FileStorage::open_with(disk, environment, root, options).unwrap();
-        let node = Raft::builder(config)
-            .storage(storage)
-            .state_machine(InMemoryStateMachine::new())
-            .transport(network.join())
-            .start();
-        nodes.push(node.expect("all parts are given"));
+        builders.push(Raft::builder(config).storage(storage).transport(network.join()));
     }
+    (builders, gates, directories)
+}
+
+/// Starts three nodes and commits a write. Also returns the position of the leader.
+async fn start(election_timeout: Duration) -> (Vec<Raft>, Vec<Gate>, usize, Vec<TempDir>) {
+    let (builders, gates, directories) = builders(election_timeout);
+    let start = |builder: Builder| builder.state_machine(InMemoryStateMachine::new()).start();
+    let nodes: Vec<Raft> = builders.into_iter().map(|builder| start(builder).unwrap()).collect();
     let mut status = nodes[0].status();
     status.wait_for(|status| status.leader.is_some()).await.expect("the node runs");
     nodes[0].propose("key\0before").await.expect("the group serves");
@@ -84,12 +90,12 @@ async fn followers_go_on_writing_while_the_disk_of_their_leader_is_slow() {
     }
 }
 
-/// The disk of the leader hangs. Within the time of an election another node leads, and it goes on
+/// The disk of the leader hangs. After ten election timeouts another node leads, and it goes on
 /// serving; the old leader, whose disk still hangs, follows. When the disk works again the node
 /// catches up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_leaves_a_node_whose_disk_hangs() {
-    let (nodes, gates, at, _directories) = start(Duration::from_millis(300)).await;
+    let (nodes, gates, at, _directories) = start(Duration::from_millis(200)).await;
     let old = nodes[at].id();
     gates[at].close();
     // This write makes the disk hang. The other nodes commit it, or its outcome is unknown.
@@ -124,5 +130,63 @@ async fn a_follower_whose_disk_hangs_gets_the_answer_of_the_leader() {
     gates[slow].open();
     for node in nodes {
         node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_disk_hangs_serves_writes_and_reads() {
+    let (nodes, gates, leader, _directories) = start(Duration::from_secs(2)).await;
+    for slow in [leader, (leader + 1) % 3] {
+        let (node, value) = (&nodes[slow], format!("at {slow}"));
+        node.wait_durable(nodes[leader].commit_index()).await.expect("the node runs");
+        gates[slow].close();
+        let written = node.propose(format!("key\0{value}")).await;
+        let found = node.read(raft_runtime::Consistency::Linearizable, "key").await;
+        let mut durable = Box::pin(node.wait_durable(node.applied_index()));
+        let early = tokio::time::timeout(Duration::ZERO, &mut durable).await;
+        gates[slow].open();
+        written.expect("two are enough");
+        assert_eq!(found.expect("two are enough"), value);
+        assert!(early.is_err(), "the entry was applied before it was durable");
+        durable.await.expect("the node runs");
+    }
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Sum(u64);
+
+impl State for Sum {
+    type Command = u64;
+    type Answer = ();
+
+    fn apply(&mut self, command: u64) {
+        self.0 += command;
+    }
+}
+
+/// The feed reads from the disk, which doesn't have the second command when the consumer asks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_feed_waits_for_commands_that_are_applied_but_not_durable() {
+    let (builders, gates, _directories) = builders(Duration::from_secs(1));
+    let start = |builder: Builder| builder.replicate(Sum(0)).unwrap();
+    let nodes: Vec<_> = builders.into_iter().map(start).collect();
+    let node = &nodes[0];
+    node.propose(1).await.expect("all three work");
+    for other in &nodes {
+        other.raft().wait_durable(node.raft().applied_index()).await.expect("the node runs");
+    }
+    gates[0].close();
+    let first = node.propose_with_position(2).await;
+    let second = node.propose(3).await;
+    let mut changes = node.changes(first.expect("two are enough").0);
+    let early = tokio::time::timeout(Duration::ZERO, changes.next()).await;
+    gates[0].open();
+    assert!(second.is_ok() && early.is_err());
+    assert!(matches!(changes.next().await, Some(Ok((_, Change::Command(3))))));
+    for node in nodes {
+        node.raft().shutdown().await;
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! * One thread owns the storage. Storage that never blocks, such as memory, has no thread: the
 //!   main loop does its jobs.
-//! * Each group has one write at a time, and one more when it stops. All writes that wait are
-//!   written together, with one sync.
+//! * Each group has one write at a time, until it stops and submits all that are left. All writes
+//!   that wait are written together, with one sync.
 //! * Jobs of a group are done in order, except that a write of new entries overtakes loads of old
 //!   ones: a follower that catches up does not slow the leader's clients.
 //! * Promises are sent directly from this thread, without waking the main loop.

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::driver::disk_thread::Disk;
 use crate::lock::Mutex;
+use crate::shared::group_state::Shared;
 use crate::shared::input_queue::InputQueue;
 
 /// The limits of a page, so that a write waits for less than a millisecond behind its read.
@@ -55,6 +56,7 @@ struct KeptPage {
 pub(crate) struct LogReader {
     pub(crate) group: GroupId,
     pub(crate) pulse: Arc<Pulse>,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) inputs: Arc<InputQueue>,
     pub(crate) disk: Weak<Disk>,
     pub(crate) pages: Arc<Pages>,
@@ -63,7 +65,8 @@ pub(crate) struct LogReader {
 }
 
 impl LogReader {
-    /// A page with the entry after a known position, which has to be applied. It may begin earlier.
+    /// A page with the entry after a known position, which has to be applied and durable. The page
+    /// may begin earlier.
     pub(crate) async fn page(self: &Arc<Self>, from: LogPosition) -> Result<Bytes, NoPage> {
         let newest = self.newest.lock().filter(|(last, _)| *last <= from.id.index);
         if let Some(due) = newest.map(|(_, at)| at + PACE).filter(|due| *due > Instant::now()) {
@@ -84,8 +87,8 @@ impl LogReader {
         pages.iter().rfind(|it| is_own(it) && it.after.contains(&from)).map(|it| it.bytes.clone())
     }
 
-    /// Runs on the disk thread. A node applies only what its log has, and that is never replaced
-    /// by other entries while the replica runs.
+    /// Runs on the disk thread. It reads only committed entries that are durable here. Beyond them,
+    /// the disk may have nothing yet, or entries that the applied ones have replaced.
     fn read(&self, storage: &mut dyn Storage, from: LogPosition) -> Result<Bytes, NoPage> {
         let after = from.id.index;
         if self.inputs.is_closed() {
@@ -97,13 +100,15 @@ impl LogReader {
         if all.place(from) != Placing::Known {
             return Err(NoPage::Compacted);
         }
-        let (effects, applied) = (all.between(after, after.plus(PAGE_ENTRIES)), all.last());
+        let durable = self.shared.durable();
+        let effects = all.between(after, after.plus(PAGE_ENTRIES).min(durable));
+        let readable = all.last().map(|applied| applied.id.index.min(durable));
         drop(all);
         let end = effects.last().map_or(after, |it| it.id.index).next();
         let entries = storage.entries(self.group, after.next()..end, PAGE_BYTES);
         let entries = entries.map_err(|error| NoPage::Damaged(error.to_string()))?;
         let last = effects.position(entries.last().ok_or(NoPage::Compacted)?.id.index);
-        if Some(last) == applied {
+        if Some(last.id.index) == readable {
             *self.newest.lock() = Some((last.id.index, Instant::now()));
         }
         let bytes = encode(last, &entries, &effects);

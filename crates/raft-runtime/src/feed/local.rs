@@ -169,8 +169,10 @@ impl Raft {
         }
     }
 
-    /// A page with the entry after a confirmed position, once that is applied.
+    /// A page with the entry after a confirmed position, once that is applied. Pages are read from
+    /// the disk, so this waits until the entry is there.
     pub(crate) async fn page(&self, position: Position) -> Result<Bytes, FeedError> {
+        self.wait_durable(position.index().next()).await?;
         self.node.log.page(position.0).await.map_err(|error| match error {
             NoPage::Compacted => FeedError::Compacted,
             NoPage::Stopped => ReadError::Stopped.into(),

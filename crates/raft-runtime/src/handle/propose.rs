@@ -119,9 +119,9 @@ impl Raft {
 
     /// Sends a command to the leader and returns the result from the leader's state machine.
     ///
-    /// Unlike [`propose`](Self::propose), this method doesn't wait for this node's disk, so a local
-    /// read that follows may not see the command yet. Each call opens a new connection, so use it
-    /// only while this node is lagging.
+    /// Unlike [`propose`](Self::propose), this method doesn't wait until this node has applied the
+    /// command, so a local read that follows may not see it yet. Each call opens a new connection,
+    /// so use it only while this node is lagging.
     ///
     /// # Errors
     ///

@@ -583,6 +583,25 @@ impl Raft {
         }
     }
 
+    /// Waits until the entry at `index` is committed and durable in this node's own log. This call
+    /// has no timeout.
+    ///
+    /// A node may apply an entry as soon as a majority has stored it (see
+    /// [`ApplyWhen`](raft_core::ApplyWhen)). Call this method before you write a local file that
+    /// must not get ahead of the local log.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReadError::Stopped`] if the node stops first.
+    pub async fn wait_durable(&self, index: Index) -> Result<(), ReadError> {
+        let mut ended = self.node.ended.clone();
+        tokio::select! {
+            biased;
+            () = self.node.shared.wait_durable(index) => Ok(()),
+            _ = ended.wait_for(Option::is_some) => Err(ReadError::Stopped),
+        }
+    }
+
     /// Takes a snapshot of the applied state and waits until it's safely on disk. The node can then
     /// delete the log entries that the snapshot covers.
     ///

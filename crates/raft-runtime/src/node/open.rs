@@ -70,7 +70,7 @@ pub(crate) fn recover(
     config: &RaftConfig,
 ) -> Result<Recovered, StartError> {
     let applier = restore_state(state, opened, group, &restored)?;
-    let applier = applier.with_verified_payloads(is_verified);
+    let mut applier = applier.with_verified_payloads(is_verified);
     if let Some(stored) =
         restored.snapshot.as_ref().and_then(|_| opened.manager.stored_effects(group))
     {
@@ -86,8 +86,9 @@ pub(crate) fn recover(
     let config = config.clone().with_seed(random_u64()?);
     let config = config.with_unix_seconds_at_zero(opened.clock.unix_seconds_at_zero());
     let now = opened.clock.now();
-    let node = RaftNode::new(config, opened.identity.peer.incarnation, restored, now)
+    let mut node = RaftNode::new(config, opened.identity.peer.incarnation, restored, now)
         .map_err(StartError::Config)?;
+    node.set_apply_when(applier.apply_when());
     Ok(Recovered { applier, node, first_fingerprint, types })
 }
 

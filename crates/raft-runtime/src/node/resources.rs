@@ -217,6 +217,7 @@ impl Resources {
             log: Arc::new(LogReader {
                 group: group.id,
                 pulse: applier.pulse(),
+                shared: Arc::clone(shared),
                 inputs: Arc::clone(&group.inputs),
                 disk: Arc::downgrade(&self.disk),
                 pages: Arc::clone(&self.pages),
@@ -289,7 +290,8 @@ pub(crate) fn close_group(
     }
     if end.outcome.is_ok() {
         group.node.persist_commit_index();
-        if let Some(persist) = group.node.take_persist() {
+        // After a clean stop, the log has every entry that this node has applied.
+        while let Some(persist) = group.node.take_persist() {
             group.disk.write(persist);
         }
     }
@@ -326,6 +328,8 @@ fn share(
         ),
         applied: AtomicU64::new(reached.get()),
         applies: Notify::new(),
+        durable: AtomicU64::new(0),
+        syncs: Notify::new(),
         term: AtomicU64::new(node.state().current_term().get()),
         leader: AtomicU64::new(0),
         committed: AtomicU64::new(node.state().commit_index().get()),

@@ -25,6 +25,10 @@ pub(crate) struct Shared {
     pub(crate) readable_from: Index,
     /// Notified when the applied index grows.
     pub(crate) applies: Notify,
+    /// The last entry that is both committed and durable in this node's log.
+    pub(crate) durable: AtomicU64,
+    /// Notified when `durable` grows.
+    pub(crate) syncs: Notify,
     pub(crate) term: AtomicU64,
     /// Zero if no leader is known.
     pub(crate) leader: AtomicU64,
@@ -119,6 +123,33 @@ impl Shared {
         // A persistent state machine may be ahead of the entries handed out since the start.
         self.applied.fetch_max(index.get(), Ordering::Release);
         self.applies.notify_waiters();
+    }
+
+    /// The last entry that is both committed and durable in this node's log.
+    pub(crate) fn durable(&self) -> Index {
+        Index::new(self.durable.load(Ordering::Acquire))
+    }
+
+    /// Publishes that the committed entries up to `index` are durable in this node's log.
+    pub(crate) fn set_durable(&self, index: Index) {
+        // The core's mark falls to zero while a snapshot replaces the log, but the disk keeps these
+        // entries until it has the snapshot.
+        if index > self.durable() {
+            self.durable.store(index.get(), Ordering::Release);
+            self.syncs.notify_waiters();
+        }
+    }
+
+    /// Waits until an entry is committed and durable in this node's log.
+    pub(crate) async fn wait_durable(&self, index: Index) {
+        loop {
+            // The waiter is registered before the check, so that no change in between is missed.
+            let syncs = self.syncs.notified();
+            if self.durable() >= index {
+                return;
+            }
+            syncs.await;
+        }
     }
 
     /// Waits until an entry is applied.

@@ -138,6 +138,10 @@ pub(crate) struct Traces {
     node: NodeId,
     /// The spans, by ascending index.
     open: VecDeque<OpenSpan>,
+    /// The first entries that aren't applied, and that aren't durable. Either stage may be the
+    /// last, so a span ends once its entry is below both.
+    unapplied: u64,
+    undurable: u64,
 }
 
 #[derive(Debug)]
@@ -152,7 +156,7 @@ const OPEN_SPANS_MAX: usize = 1024;
 
 impl Traces {
     pub(crate) const fn new(sampling: Sampling, node: NodeId) -> Self {
-        Self { sampling, node, open: VecDeque::new() }
+        Self { sampling, node, open: VecDeque::new(), unapplied: 0, undurable: 0 }
     }
 
     /// Opens spans for the sampled entries of this range, which were appended to the log.
@@ -187,7 +191,13 @@ impl Traces {
             tracing::info!(target: TARGET, parent: &traced.span, stage = stage.name(), after_us);
         }
         if stage == Stage::Applied {
-            let done = self.open.partition_point(|traced| traced.index < entries.end);
+            self.unapplied = entries.end;
+        } else if stage == Stage::Durable {
+            self.undurable = entries.end;
+        }
+        if !self.open.is_empty() {
+            let end = self.unapplied.min(self.undurable);
+            let done = self.open.partition_point(|traced| traced.index < end);
             self.open.drain(..done);
         }
     }

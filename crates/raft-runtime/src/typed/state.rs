@@ -10,8 +10,8 @@ use std::sync::{Arc, RwLockReadGuard};
 
 use bytes::Bytes;
 use raft_core::{
-    Checksum, EntryId, FatalError, Fingerprint, GroupId, Index, SnapshotError, SnapshotSource,
-    Splittable, StateMachine, StateMachineCodec, Term,
+    ApplyWhen, Checksum, EntryId, FatalError, Fingerprint, GroupId, Index, SnapshotError,
+    SnapshotSource, Splittable, StateMachine, StateMachineCodec, Term,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -250,6 +250,10 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
     fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
         let command = Self::FORMAT.read_command(id, command)?;
         Ok(Self::FORMAT.write_answer(self.state.change(|state| state.apply(command))))
+    }
+
+    fn apply_when(&self) -> ApplyWhen {
+        ApplyWhen::Committed
     }
 
     fn query(&self, _query: &[u8]) -> Bytes {

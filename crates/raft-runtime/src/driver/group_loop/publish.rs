@@ -37,6 +37,7 @@ impl GroupLoop {
         let leader = state.leader().map_or(0, NodeId::get);
         self.shared.term.store(state.current_term().get(), Ordering::Release);
         self.shared.committed.store(state.commit_index().get(), Ordering::Release);
+        self.shared.set_durable(state.commit_index().min(state.log().durable()));
         self.shared.leader.store(leader, Ordering::Release);
         let now = self.clock.now();
         if changed || now >= self.status_at {
