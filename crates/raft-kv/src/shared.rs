@@ -17,7 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use raft_core::{Awaited, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
+use raft_core::{
+    ApplyWhen, Awaited, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine,
+};
 
 pub use self::serving::{Executed, Mark, News};
 use crate::auth::{Action, AuthStore, Caller, Proposal, is_compaction_or_signed, overlap_of};
@@ -549,6 +551,10 @@ impl StateMachine for SharedStore {
             Command::Txn(txn) => is_of_few_keys(&txn),
             Command::Compact(_) => false,
         }
+    }
+
+    fn apply_when(&self) -> ApplyWhen {
+        ApplyWhen::Committed
     }
 
     fn query(&self, query: &[u8]) -> Bytes {

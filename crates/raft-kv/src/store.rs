@@ -5,7 +5,9 @@ mod copy;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::{Awaited, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine};
+use raft_core::{
+    ApplyWhen, Awaited, EntryId, FatalError, SnapshotError, SnapshotSource, StateMachine,
+};
 
 use crate::auth::{Action, AuthChange, AuthStore, Caller, Proposal, overlap_of};
 use crate::lease::Leases;
@@ -500,6 +502,10 @@ impl StateMachine for KvStore {
             _ = self.execute(&proposal, overlap_of(command), None, &mut Detail::Nothing);
         }
         Ok(Bytes::new())
+    }
+
+    fn apply_when(&self) -> ApplyWhen {
+        ApplyWhen::Committed
     }
 
     fn query(&self, query: &[u8]) -> Bytes {

@@ -247,7 +247,11 @@ async fn confirm(member: &Arc<Member>) -> u64 {
         }
         record_confirmed_read(member);
         if member.catch_up.since_start.set(()).is_ok() && !member.catch_up.once.is_set() {
-            member.catch_up.once.set(true).await;
+            // The marker must not survive a power failure that the log doesn't. The member would
+            // then serve an empty store without users. An error means that the node has stopped.
+            if member.raft.wait_durable(member.raft.applied_index()).await.is_ok() {
+                member.catch_up.once.set(true).await;
+            }
         }
         if began.elapsed() <= member.config.election_timeout && member.raft.term() == term {
             return term.get();
@@ -283,6 +287,10 @@ async fn publish_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert
             // A member that the leader can't hear still gets entries, so it's never quiet.
             Freshness::CutOff
         } else if last.0 < member.raft.commit_index() || member.is_fetching_snapshot() {
+            Freshness::Behind
+        } else if is_quiet && last.1.is_some() && member.raft.metrics().status().durable < last.0 {
+            // A leader stops sending entries to a member whose disk is too far behind. That member
+            // has applied all that it has, but its cluster goes on without it.
             Freshness::Behind
         } else if is_quiet {
             Freshness::CutOff

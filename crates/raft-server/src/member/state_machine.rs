@@ -24,7 +24,7 @@ use raft_api::prost::{self, Message};
 use raft_archive::Tail;
 use raft_core::BlobStore;
 use raft_kv::{Action, Answer, LeaseChange, Proposal, Response, SharedBytes, SharedStore, Values};
-use raft_runtime::application::SnapshotPart;
+use raft_runtime::application::{ApplyWhen, SnapshotPart};
 use raft_runtime::{
     Awaited, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
@@ -438,6 +438,12 @@ impl StateMachine for Machine {
             Some(&(ANNOUNCEMENT | TOKEN | MIRROR)) | None => false,
             Some(_) => self.store.is_quick(command),
         }
+    }
+
+    /// Every start rebuilds the store from a snapshot and the log. That holds with values in files
+    /// too: a file means nothing until a snapshot lists it or a replayed command writes its value.
+    fn apply_when(&self) -> ApplyWhen {
+        ApplyWhen::Committed
     }
 
     fn query(&self, query: &[u8]) -> Bytes {

@@ -223,8 +223,8 @@ async fn a_follower_whose_log_waits_for_space_frees_the_values_that_a_client_doe
     assert!(eventually("the follower catches up", read).await.is_some());
 }
 
-/// The follower still receives from its leader, but never applies the entry that turns
-/// authentication on.
+/// The follower still hears from its leader, but its disk is so far behind that it never gets the
+/// entry that turns authentication on.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_whose_disk_hangs_stops_answering_under_its_old_users() {
     let Some((disks, cluster)) = start().await else { return };
@@ -232,6 +232,9 @@ async fn a_follower_whose_disk_hangs_stops_answering_under_its_old_users() {
     let (slow, anonymous) = ((leader + 1) % 3, cluster.client((leader + 1) % 3));
     anonymous.write("k", "v").await.unwrap();
     disks[slow].hold_syncs();
+    for _ in 0..10 {
+        cluster.client(leader).write("large", &"v".repeat(1_200_000)).await.unwrap();
+    }
     lock(&cluster.client(leader)).await;
     let refusal = eventually("the follower refuses", async || {
         anonymous.read_local("k").await.err().ok_or("it answers")

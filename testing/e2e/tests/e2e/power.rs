@@ -11,7 +11,7 @@ use std::{env, fs};
 use raft_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
 use raft_storage::disk::RealDisk;
 use raft_storage::inspect;
-use raft_tests::{Cluster, History, Load, Settings, VolatileDisk};
+use raft_tests::{Cluster, History, Load, Settings, VolatileDisk, eventually};
 use tokio::time::{Instant, timeout};
 
 use super::crashes::check_everywhere;
@@ -185,6 +185,46 @@ async fn a_cluster_without_power_forgets_nothing_it_acknowledged() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_member_without_power_forgets_nothing_it_acknowledged() {
     lose_power_again_and_again(1).await;
+}
+
+/// A member responds to writes that its own disk doesn't have, and then all members lose power.
+async fn lose_power_ahead_of_the_disk(flags: &[&str]) {
+    let Some(mut site) = in_time("the start", Site::start(3, flags)).await else { return };
+    let value = |round: usize| round.to_string().repeat(100_000);
+    for round in 0..2 {
+        // The slow member is the leader in one round, and a follower in the other.
+        let slow = (site.cluster.leader().await + round) % 3;
+        let client = site.cluster.client(slow);
+        client.write("replaced", &value(round + 2)).await.unwrap();
+        site.disks[slow].hold_syncs();
+        client.write("replaced", &value(round)).await.unwrap();
+        let found = client.read_all("replaced", false).await.unwrap();
+        assert_eq!(found.kvs[0].value, value(round).as_bytes());
+        // The compaction lets go of the earlier value, which a replay of the log still writes.
+        let revision = found.header.unwrap().revision;
+        client.compact(CompactionRequest { revision, physical: false }).await.unwrap();
+
+        site.disks.iter().for_each(VolatileDisk::fail);
+        site.disks[slow].release_syncs();
+        in_time("the power failure", site.lose_power(0, 1)).await;
+        site.launch();
+        for member in 0..3 {
+            site.cluster.ready(member).await;
+            let client = site.cluster.client(member);
+            let found = eventually("the member reads", || client.read_all("replaced", false)).await;
+            assert_eq!(found.kvs[0].value, value(round).as_bytes());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_applied_more_than_it_synced_gets_the_writes_again() {
+    lose_power_ahead_of_the_disk(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_values_in_files_that_applied_more_than_it_synced_gets_the_writes_again() {
+    lose_power_ahead_of_the_disk(&["--incremental-snapshots", "--value-cache-bytes=0"]).await;
 }
 
 /// A member that does not sync loses acknowledged writes, and the check of the tests above finds

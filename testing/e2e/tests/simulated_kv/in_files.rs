@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use raft_core::{
-    Awaited, BlobId, BlobStore, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotPart,
-    SnapshotSource, StateMachine,
+    ApplyWhen, Awaited, BlobId, BlobStore, EntryId, FatalError, SnapshotCursor, SnapshotError,
+    SnapshotPart, SnapshotSource, StateMachine,
 };
 use raft_kv::{
     Answer, AnswerReader, Command, DeleteRangeResponse, Event, Executed, KeyValue, Large, Purpose,
@@ -228,6 +228,10 @@ impl StateMachine for Twins {
         self.events.push_back((events(&self.files), events(&self.memory)));
         self.go_on();
         Ok(answer)
+    }
+
+    fn apply_when(&self) -> ApplyWhen {
+        self.files.apply_when()
     }
 
     fn query(&self, query: &[u8]) -> Bytes {

@@ -19,7 +19,8 @@ mod thorough;
 use std::panic;
 
 use raft_core::{
-    EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotPart, SnapshotSource, StateMachine,
+    ApplyWhen, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotPart, SnapshotSource,
+    StateMachine,
 };
 use raft_kv::{Command, Query, Response, SharedStore, encode_answer};
 use raft_sim::{Bytes, Config, Plan, Summary, check};
@@ -52,6 +53,10 @@ impl StateMachine for Compared {
         let expected = self.apply_to_naive(Bytes::copy_from_slice(command));
         assert_eq!(answer, expected, "entry {id}: {:?}", Command::decode(command));
         Ok(answer)
+    }
+
+    fn apply_when(&self) -> ApplyWhen {
+        self.store.apply_when()
     }
 
     fn query(&self, query: &[u8]) -> Bytes {
