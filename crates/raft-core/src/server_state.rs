@@ -21,6 +21,7 @@ use crate::forward::Forwarding;
 use crate::identity::Replica;
 use crate::identity::report::Nonce;
 use crate::outbox::Outbox;
+use crate::placement::Placement;
 use crate::rng::Rng;
 use crate::{
     Base, Body, Epoch, HardState, Incarnation, Index, Log, Membership, Message, NodeId, Notice,
@@ -55,6 +56,7 @@ pub(crate) struct ServerState {
     /// The round time of the current leader, from its messages.
     pub(crate) broadcast_time: Duration,
     pub(crate) host: HostHints,
+    pub(crate) placement: Placement,
     /// When this node first left an election to the others, since it last heard a leader.
     pub(crate) declined_at: Option<Time>,
     /// The latest time that the host passed in.
@@ -127,6 +129,7 @@ impl ServerState {
                 avoids_leading: false,
                 is_overloaded: false,
             },
+            placement: Placement::default(),
             declined_at: None,
             now,
             epoch,
@@ -235,8 +238,8 @@ impl ServerState {
         self.epoch
     }
 
-    /// Whether the oldest write has been pending for an election timeout: such a node neither leads
-    /// nor campaigns.
+    /// Whether the oldest write has been pending for an election timeout. Such a node doesn't
+    /// campaign, and it leads only for as long as `Leader::must_step_down_for_disk` allows.
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let limit = self.config.election_timeout_max;
         self.log.oldest_write().is_some_and(|begun| self.now.since(begun) >= limit)
@@ -465,6 +468,7 @@ impl ServerState {
     pub(crate) fn finish_write(&mut self, persisted: Persisted) {
         self.base_write.take_if(|write| *write == persisted.id);
         self.log.finish_write(persisted);
+        self.recount_ahead_bytes();
         // Committed entries may be evicted before they are applied, because they can be loaded
         // again. So a slow state machine does not fill the memory.
         self.log.evict(self.log_cache_bytes_max, self.commit_index);

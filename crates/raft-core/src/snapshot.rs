@@ -72,6 +72,15 @@ pub trait ChunkStore: Send + Sync {
     fn log_bytes_written(&self) -> u64 {
         0
     }
+
+    /// Returns a number that changes whenever this node does work that a snapshot transfer could
+    /// delay, such as writing its log. This method doesn't block.
+    ///
+    /// A transport may lift its default rate limit while the number stays the same. The default is
+    /// `None`, which means that the store can't tell, so the limit always applies.
+    fn activity(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Receives a snapshot's chunks in any order and publishes the snapshot once it's complete. Calls
@@ -82,6 +91,17 @@ pub trait ChunkSink: Send {
     /// The manifest comes first, followed by the first missing chunk. An interrupted fetch
     /// therefore resumes where it stopped.
     fn wanted(&self) -> Option<u32>;
+
+    /// Returns the first missing chunk after chunk `number`, or `None` if the sink doesn't know of
+    /// one yet.
+    ///
+    /// A transport uses this method to request several chunks without waiting for each response.
+    /// For example, if chunks 2, 5, and 6 are missing, [`wanted`](Self::wanted) returns 2,
+    /// `wanted_after(2)` returns 5, and `wanted_after(5)` returns 6. The default returns `None`, so
+    /// that the transport requests one chunk at a time.
+    fn wanted_after(&self, _number: u32) -> Option<u32> {
+        None
+    }
 
     /// Stores a chunk. Duplicates are ignored.
     ///

@@ -76,8 +76,9 @@ pub trait Transport: Send + Sync + 'static {
     /// go to the sink `into`, which is called on threads that may block, one call at a time.
     ///
     /// The transport requests each chunk that the sink [wants](ChunkSink::wanted), until the sink
-    /// wants no more. A corrupted chunk is requested again, a limited number of times. Finally, the
-    /// sink is [closed](ChunkSink::close) exactly once, with one of these outcomes:
+    /// wants no more. It may also request [later chunks](ChunkSink::wanted_after) in advance. A
+    /// corrupted chunk is requested again, a limited number of times. Finally, the sink is
+    /// [closed](ChunkSink::close) exactly once, with one of these outcomes:
     ///
     /// * [`Complete`] if the sink wants no more chunks.
     /// * [`Gone`] if the node no longer has the snapshot.
@@ -124,6 +125,17 @@ pub trait Transport: Send + Sync + 'static {
     /// implementation returns an empty map.
     fn application_versions(&self) -> BTreeMap<NodeId, u32> {
         BTreeMap::new()
+    }
+
+    /// Asks the transport to measure the round trip to each peer about ten times per second, and
+    /// returns whether it does. This is called before [`start`](Self::start), and only on a node
+    /// that places its leader automatically.
+    ///
+    /// A transport that returns `true` adds each measurement to
+    /// [`PeerStats::round_trips`](crate::PeerStats::round_trips). The default implementation
+    /// returns `false`, so the node takes no part in leader placement.
+    fn measure_round_trips(&self) -> bool {
+        false
     }
 
     /// Returns the last connection error for each node that is currently unreachable, such as

@@ -19,6 +19,7 @@ mod fixtures;
 pub(crate) mod freshness;
 pub(crate) mod gauges;
 pub(crate) mod incremental_snapshots;
+pub(crate) mod isolation;
 pub mod join;
 pub(crate) mod lease_ticker;
 mod list;
@@ -31,12 +32,14 @@ pub(crate) mod readiness;
 mod reconfigure;
 pub(crate) mod remembered;
 pub(crate) mod self_join;
+pub(crate) mod slow_disk;
 pub(crate) mod start;
 pub mod state_machine;
 pub(crate) mod survey;
 pub(crate) mod transport;
 pub mod trouble;
 pub(crate) mod values;
+mod warnings;
 pub(crate) mod writes;
 
 use std::sync::Arc;
@@ -107,12 +110,12 @@ pub struct Member {
     /// The alarm about data that differs from that of the other members.
     pub(crate) corrupt: Marker,
     pub(crate) fitness: fitness::Fitness,
+    /// Whether this member's disk has recently been slow.
+    pub(crate) disk_watch: slow_disk::DiskWatch,
     /// Whether this member may answer from its own store.
     pub(crate) catch_up: CatchUp,
     /// Whether this cluster is the destination of a mirror.
     pub(crate) mirror: Mirror,
-    /// Permits for lease renewals that this member asks the leader to answer.
-    pub(crate) renewals_at_leader: Semaphore,
     /// Limits how many backups can be sent at the same time.
     pub backups: Arc<Semaphore>,
     /// The backups to `--backup-url`.
@@ -157,11 +160,12 @@ impl Member {
         self.must_have_right_data()
     }
 
-    /// Refuses a write that cannot succeed here. Nothing was proposed yet, so both errors say that
+    /// Refuses a write that cannot succeed here. Nothing was proposed yet, so each error says that
     /// it was not applied.
     pub(crate) fn must_take_writes(&self) -> Result<(), EtcdError> {
         self.must_not_be_excluded().map_err(|_| EtcdError::NoLeader)?;
-        self.must_not_be_corrupt()
+        self.must_not_be_corrupt()?;
+        self.log.must_not_be_isolated()
     }
 
     /// Refuses reads while the data of this member is known to differ from that of the others.
@@ -226,7 +230,7 @@ impl Member {
             let slept_at = Instant::now();
             sleep(timeout).await;
             // After a long pause between two checks, the time without a leader is unknown.
-            if self.leader() != 0 || slept_at.elapsed() > 2 * timeout {
+            if self.has_usable_leader() || slept_at.elapsed() > 2 * timeout {
                 had_leader_at = Instant::now();
             }
         }
@@ -239,8 +243,12 @@ impl Member {
     ///
     /// Clients retry other calls, but they give up a stream that is refused. A new stream therefore
     /// waits as long as an open one would ([`lost_leader`](Self::lost_leader)), unless this member
-    /// has been cut off for that long already. It gets no response while it waits.
+    /// has been cut off for that long already. It gets no response while it waits. An isolated
+    /// member doesn't wait at all.
     pub(crate) async fn must_have_leader(&self, is_stream: bool) -> Result<(), Status> {
+        if self.log.is_isolated() {
+            return Err(self.no_leader());
+        }
         if self.leader() != 0 {
             return Ok(());
         }
@@ -254,6 +262,11 @@ impl Member {
         let timeouts = if is_patient { STREAM_TIMEOUTS } else { 1 };
         let led = timeout(timeouts * self.config.election_timeout, led).await;
         if matches!(led, Ok(Ok(_))) { Ok(()) } else { Err(self.no_leader()) }
+    }
+
+    /// Whether this member knows a leader, and hasn't given up on reaching it.
+    pub(crate) fn has_usable_leader(&self) -> bool {
+        self.leader() != 0 && !self.log.is_isolated()
     }
 
     fn no_leader(&self) -> Status {

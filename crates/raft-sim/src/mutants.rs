@@ -129,7 +129,12 @@ pub const REGISTRY: &[Mutant] = &[
         "In response to a heartbeat, a follower acknowledges entries that aren't durable yet.",
     ),
     mutant("R14a", "SMS EO", "Committed entries that don't fit in an apply batch are skipped."),
-    mutant("R14b", "DUR", "A node applies entries before they are durable on its own disk."),
+    mutant("R14b", "DUR", "A state machine with files gets entries before they are in the log."),
+    mutant(
+        "R14c",
+        "DUR",
+        "A node takes a snapshot of entries that aren't durable on its own disk.",
+    ),
     mutant("R15", "LM SMS", "Truncating the log leaves the removed entries in the cache."),
     mutant("R16", "LIVE", "An uncommitted entry from an earlier term blocks all commits."),
     mutant(
@@ -198,6 +203,7 @@ pub const REGISTRY: &[Mutant] = &[
          don't form a quorum.",
     )
     .unseen("needs a read on a follower isolated with a stale leader in a five-node group"),
+    mutant("C20", "LIN", "A follower uses a read index for reads that arrived after its request."),
     mutant("C4", "LIN", "A leader keeps serving lease reads after it sends TimeoutNow."),
     mutant(
         "C4b",

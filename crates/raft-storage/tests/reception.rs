@@ -53,6 +53,33 @@ fn pieces(disk: &MemoryDisk) -> Vec<PathBuf> {
     paths
 }
 
+#[test]
+fn the_manifest_tells_which_chunks_can_be_requested_in_advance() {
+    let (meta, all) = offered();
+    let manager = Arc::new(SnapshotManager::in_memory());
+    let mut receiver = manager.receive(GROUP, &meta).unwrap();
+    assert_eq!(receiver.wanted_after(0), None);
+    receiver.accept(all[0].clone()).unwrap();
+    let later = [0, 1, 2, u32::MAX].map(|number| receiver.wanted_after(number));
+    assert_eq!(later, [Some(1), Some(2), None, None]);
+    receiver.accept(all[2].clone()).unwrap();
+    assert_eq!((receiver.wanted(), receiver.wanted_after(1)), (Some(1), None));
+}
+
+#[test]
+fn writes_and_reads_count_as_activity_but_serving_a_snapshot_does_not() {
+    let manager = SnapshotManager::in_memory();
+    let meta = build(&manager, 100, 1);
+    let idle = manager.activity().unwrap();
+    manager.chunk(GROUP, meta.id, 1).unwrap();
+    assert_eq!(manager.activity(), Some(idle));
+    manager.note_log_bytes_written(4096);
+    let after_write = manager.activity().unwrap();
+    assert_ne!(after_write, idle);
+    manager.note_reads();
+    assert_ne!(manager.activity(), Some(after_write));
+}
+
 /// The parts of a fetch are removed at the next start if there is a later snapshot; those of one
 /// that may continue are kept, and so are foreign files.
 #[test]

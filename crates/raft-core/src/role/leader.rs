@@ -14,6 +14,7 @@ mod heal;
 mod health;
 mod idle;
 mod notice;
+mod placement;
 mod progress;
 mod read;
 mod report;
@@ -40,10 +41,10 @@ use crate::output::LoadPurpose;
 use crate::role::transition::Transition;
 use crate::server_state::ServerState;
 use crate::{
-    AppendEntriesResponse, AppendResult, Body, Deadline, DeadlineReason, Entries, EntryId, Epoch,
-    Index, InstallSnapshotResponse, Load, NodeId, Notice, Payload, PayloadKind, Peer,
-    ProgressStatus, Propose, ProposeError, ProposeResponse, ReadError, ReadIndexResponse, ReadMode,
-    RefusedProposal, RoleCause, Round, Ticket, Time, Violation, quorum,
+    AppendEntriesResponse, AppendResult, Body, Deadline, DeadlineReason, ElectionCause, Entries,
+    EntryId, Epoch, Index, InstallSnapshotResponse, Load, NodeId, Notice, Payload, PayloadKind,
+    Peer, ProgressStatus, Propose, ProposeError, ProposeResponse, ReadError, ReadIndexResponse,
+    ReadMode, RefusedProposal, RoleCause, Round, Ticket, Time, Violation, quorum,
 };
 
 /// The state of a leader.
@@ -492,7 +493,7 @@ impl Leader {
             mark!("leader-without-quorum");
             return Transition::Follow { leader: None, cause: RoleCause::QuorumLost };
         }
-        if state.is_disk_stalled() {
+        if self.must_step_down_for_disk(state) {
             mark!("leader-with-stalled-disk");
             out.notice(Notice::DiskStalled);
             self.resign(state, out);
@@ -500,6 +501,10 @@ impl Leader {
         }
         state.broadcast_time = self.broadcast_time(state);
         state.note_heartbeat();
+        if self.resign_if_slow(state, out) {
+            let cause = RoleCause::Election(ElectionCause::Transfer);
+            return Transition::Follow { leader: None, cause };
+        }
         self.end_transfer(state, out);
         self.maintain_membership(state, out);
         self.transfer_if_unfit(state, out);
@@ -511,7 +516,8 @@ impl Leader {
     }
 
     pub(crate) fn deadline(&self) -> Deadline {
-        let at = self.heartbeat_at.min(self.notice.due());
+        let read_round_at = self.reads.paused_until().unwrap_or(Time::NEVER);
+        let at = self.heartbeat_at.min(self.notice.due()).min(read_round_at);
         Deadline { at, reason: DeadlineReason::Heartbeat }
     }
 
@@ -541,11 +547,11 @@ impl Leader {
             self.wake(state);
         }
         let knows = state.commit_index() >= self.term_start;
-        mark!("read-before-first-commit", self.reads.want_round() && !knows);
-        let mut has_news = self.reads.want_round();
-        if self.reads.want_round() && knows {
+        mark!("read-before-first-commit", self.reads.has_waiting() && !knows);
+        let mut has_news = self.reads.has_waiting();
+        if self.reads.want_round(state.now) && knows {
             self.begin_round(state);
-            self.reads.attach(self.round, state.commit_index());
+            self.reads.attach(state.now, self.round, state.commit_index());
             self.confirm_rounds(state, out);
         }
         self.send_reports(state, out);

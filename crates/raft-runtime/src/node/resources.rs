@@ -16,7 +16,7 @@ use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::comparisons::Comparisons;
 use crate::driver::disk_thread::Disk;
 use crate::driver::executor::Executor;
-use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, Watch};
+use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, PlacementFeed, Watch};
 use crate::driver::knowledge::LocalNode;
 use crate::driver::log_limit::LogLimit;
 use crate::driver::log_reader::{LogReader, Pages};
@@ -175,6 +175,7 @@ impl Resources {
             transport: Arc::clone(&self.transport),
             application,
             snapshots: self.snapshots.jobs.clone(),
+            snapshot_manager: Arc::clone(manager),
             reads: BTreeMap::new(),
             status,
             status_at: Time::ZERO,
@@ -191,6 +192,7 @@ impl Resources {
             log_growth: log_growth.filter(|_| !self.registry.is_host),
             pause: None,
             watch,
+            placement: settings.has_round_trips.then(|| Box::new(PlacementFeed::new(clock.now()))),
             panic: None,
             running: Arc::clone(&running),
         };
@@ -215,6 +217,7 @@ impl Resources {
             log: Arc::new(LogReader {
                 group: group.id,
                 pulse: applier.pulse(),
+                shared: Arc::clone(shared),
                 inputs: Arc::clone(&group.inputs),
                 disk: Arc::downgrade(&self.disk),
                 pages: Arc::clone(&self.pages),
@@ -287,7 +290,8 @@ pub(crate) fn close_group(
     }
     if end.outcome.is_ok() {
         group.node.persist_commit_index();
-        if let Some(persist) = group.node.take_persist() {
+        // After a clean stop, the log has every entry that this node has applied.
+        while let Some(persist) = group.node.take_persist() {
             group.disk.write(persist);
         }
     }
@@ -324,6 +328,8 @@ fn share(
         ),
         applied: AtomicU64::new(reached.get()),
         applies: Notify::new(),
+        durable: AtomicU64::new(0),
+        syncs: Notify::new(),
         term: AtomicU64::new(node.state().current_term().get()),
         leader: AtomicU64::new(0),
         committed: AtomicU64::new(node.state().commit_index().get()),

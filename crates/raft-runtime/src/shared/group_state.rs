@@ -1,7 +1,9 @@
 //! The state that the threads of a group publish to its handles.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use raft_core::placement::{MoveReason, PlacementStatus};
 use raft_core::{Index, NodeId, SessionLimits, Status, Trouble};
 use tokio::sync::{Notify, watch};
 
@@ -23,6 +25,10 @@ pub(crate) struct Shared {
     pub(crate) readable_from: Index,
     /// Notified when the applied index grows.
     pub(crate) applies: Notify,
+    /// The last entry that is both committed and durable in this node's log.
+    pub(crate) durable: AtomicU64,
+    /// Notified when `durable` grows.
+    pub(crate) syncs: Notify,
     pub(crate) term: AtomicU64,
     /// Zero if no leader is known.
     pub(crate) leader: AtomicU64,
@@ -56,6 +62,21 @@ pub(crate) struct Health {
     pub(crate) catch_up: Mutex<Option<CatchUp>>,
     /// The troubles that the application has found.
     pub(crate) reported: Mutex<Vec<Trouble>>,
+    pub(crate) placement: Mutex<PublishedPlacement>,
+}
+
+/// The state of leader placement, as of the last measurement or move.
+#[derive(Debug, Default)]
+pub(crate) struct PublishedPlacement {
+    pub(crate) status: PlacementStatus,
+    /// How often leadership has moved away from this node, by [`MoveReason::name`].
+    pub(crate) moves: BTreeMap<&'static str, u64>,
+}
+
+impl PublishedPlacement {
+    pub(crate) fn moves_for(&self, reason: MoveReason) -> u64 {
+        self.moves.get(reason.name()).copied().unwrap_or_default()
+    }
 }
 
 impl Shared {
@@ -102,6 +123,33 @@ impl Shared {
         // A persistent state machine may be ahead of the entries handed out since the start.
         self.applied.fetch_max(index.get(), Ordering::Release);
         self.applies.notify_waiters();
+    }
+
+    /// The last entry that is both committed and durable in this node's log.
+    pub(crate) fn durable(&self) -> Index {
+        Index::new(self.durable.load(Ordering::Acquire))
+    }
+
+    /// Publishes that the committed entries up to `index` are durable in this node's log.
+    pub(crate) fn set_durable(&self, index: Index) {
+        // The core's mark falls to zero while a snapshot replaces the log, but the disk keeps these
+        // entries until it has the snapshot.
+        if index > self.durable() {
+            self.durable.store(index.get(), Ordering::Release);
+            self.syncs.notify_waiters();
+        }
+    }
+
+    /// Waits until an entry is committed and durable in this node's log.
+    pub(crate) async fn wait_durable(&self, index: Index) {
+        loop {
+            // The waiter is registered before the check, so that no change in between is missed.
+            let syncs = self.syncs.notified();
+            if self.durable() >= index {
+                return;
+            }
+            syncs.await;
+        }
     }
 
     /// Waits until an entry is applied.

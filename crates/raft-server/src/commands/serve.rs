@@ -43,13 +43,15 @@ use crate::member::corruption_check::compare_data;
 use crate::member::fitness::{Fitness, Reason, lead_only_while_applying};
 use crate::member::freshness::{CatchUp, follow_cluster};
 use crate::member::incremental_snapshots;
+use crate::member::isolation::{isolation_for, track_isolation};
 use crate::member::join::MemberIdentity;
-use crate::member::lease_ticker::{RENEWALS_AT_LEADER_MAX, tick_leases};
+use crate::member::lease_ticker::tick_leases;
 use crate::member::marker::{self, Marker};
 use crate::member::moves::follow_move;
 use crate::member::outsiders::call_outsiders;
 use crate::member::readiness::announce_when_ready;
 use crate::member::self_join::{Doorkeeper, ask_until_led};
+use crate::member::slow_disk::{DiskWatch, watch_disk_speed};
 use crate::member::start::Starter;
 use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::survey::Process;
@@ -234,7 +236,9 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(ask_until_led(Arc::clone(member)));
     background.spawn(call_outsiders(Arc::clone(member)));
     background.spawn(follow_cluster(Arc::clone(member)));
+    background.spawn(track_isolation(Arc::clone(member)));
     background.spawn(trouble::log_troubles(Arc::clone(member)));
+    background.spawn(watch_disk_speed(Arc::clone(member)));
     background.spawn(announce_when_ready(Arc::clone(member)));
     background.spawn(tick_leases(Arc::clone(member)));
     background.spawn(incremental_snapshots::follow(Arc::clone(member)));
@@ -378,7 +382,6 @@ fn start_node(
         .without_trouble_log()
         .build()
         .map_err(|error| ServeError::Start(Box::new(error)))?;
-    let cluster_id = identity.cluster_id();
     let raft = host.handle();
     let (raft_cluster, backups) = (identity.cluster, Arc::new(Semaphore::new(BACKUPS_MAX)));
     metrics.count_after(raft.commit_index());
@@ -386,7 +389,8 @@ fn start_node(
     let fitness = Fitness::default();
     fitness.set(&raft, Reason::Corrupt, corrupt.is_set());
     let catch_up = CatchUp::new(Marker::read(&config.data_dir, marker::CAUGHT_UP));
-    let log = Proposer { raft: raft.clone(), metrics: Arc::clone(&metrics) };
+    let isolation = Arc::new(isolation_for(&config));
+    let log = Proposer { raft: raft.clone(), metrics: Arc::clone(&metrics), isolation };
     let users = Users {
         log: log.clone(),
         store: store.clone(),
@@ -405,16 +409,16 @@ fn start_node(
         users,
         metrics,
         config,
-        cluster_id,
+        cluster_id: identity.cluster_id(),
         raft_cluster,
         quota,
         turns: Turns::of_member(),
         handover,
         corrupt,
         fitness,
+        disk_watch: DiskWatch::default(),
         catch_up,
         mirror,
-        renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),
         backups,
         continuous_backups,
         backup_peers: Peers::default(),
@@ -459,6 +463,7 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
     let mut raft =
         if config.allows_downgrade { raft.allowing_downgrade_without_history() } else { raft };
     raft.healing = config.healing;
+    raft.leader_placement = config.places_leader;
     // The first member may list only itself for ever, as with kubeadm.
     raft.may_have_grown = config.initial_cluster.len() > 1
         || config.initial_advertise_peer_urls.iter().any(|url| !url.is_local());

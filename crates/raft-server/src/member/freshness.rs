@@ -205,7 +205,7 @@ impl Member {
         trouble::refusal(self).is_some()
     }
 
-    fn is_fetching_snapshot(&self) -> bool {
+    pub(super) fn is_fetching_snapshot(&self) -> bool {
         self.raft.metrics().network().snapshots.fetching() > 0
     }
 }
@@ -245,9 +245,13 @@ async fn confirm(member: &Arc<Member>) -> u64 {
             sleep(member.config.heartbeat_interval).await;
             continue;
         }
-        dismiss_refusals(member);
+        record_confirmed_read(member);
         if member.catch_up.since_start.set(()).is_ok() && !member.catch_up.once.is_set() {
-            member.catch_up.once.set(true).await;
+            // The marker must not survive a power failure that the log doesn't. The member would
+            // then serve an empty store without users. An error means that the node has stopped.
+            if member.raft.wait_durable(member.raft.applied_index()).await.is_ok() {
+                member.catch_up.once.set(true).await;
+            }
         }
         if began.elapsed() <= member.config.election_timeout && member.raft.term() == term {
             return term.get();
@@ -255,8 +259,10 @@ async fn confirm(member: &Arc<Member>) -> u64 {
     }
 }
 
-/// Notes that a leader has just served this member, so earlier refusals of its disk are outdated.
-fn dismiss_refusals(member: &Member) {
+/// Notes that a leader has just served this member. So the member isn't isolated, and earlier
+/// refusals of its disk are outdated.
+fn record_confirmed_read(member: &Member) {
+    member.log.isolation.confirm();
     let dismissed = DismissedRefusals::all_in(&member.raft.metrics().network());
     *member.catch_up.dismissed_refusals.lock() = dismissed;
 }
@@ -277,6 +283,11 @@ async fn publish_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert
             Freshness::Excluded
         } else if !has_caught_up {
             Freshness::Empty
+        } else if is_quiet && is_left_behind_by_leader(member) {
+            Freshness::Behind
+        } else if member.log.is_isolated() {
+            // A member that the leader can't hear still gets entries, so it's never quiet.
+            Freshness::CutOff
         } else if last.0 < member.raft.commit_index() || member.is_fetching_snapshot() {
             Freshness::Behind
         } else if is_quiet {
@@ -291,6 +302,14 @@ async fn publish_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert
     }
 }
 
+/// Whether a member that makes no progress has its own disk to blame. A leader stops sending
+/// entries to a member whose disk is too far behind. That member has applied all that it has, but
+/// it isn't cut off, and its cluster may have changed the users since.
+fn is_left_behind_by_leader(member: &Member) -> bool {
+    let status = member.raft.metrics().status();
+    status.leader.is_some() && status.durable < status.last_applied
+}
+
 /// Returns when a read index takes longer than an election timeout. A follower that gets entries
 /// slowly applies all that it has, so only a read index shows that it is behind.
 async fn falls_behind(member: &Member) {
@@ -301,7 +320,7 @@ async fn falls_behind(member: &Member) {
             return;
         }
         // A peer that is behind may have refused this member again, and gone down since.
-        dismiss_refusals(member);
+        record_confirmed_read(member);
     }
 }
 

@@ -180,6 +180,12 @@ pub(super) const ROWS: &[Row] = &[
          or peer URLs. Use the same list on all members.",
     ),
     switch(
+        Group::Clustering,
+        "no-leader-placement",
+        "Don't compare the members' round trips, and don't move leadership away from a slow \
+         member. Use the same setting on all members.",
+    ),
+    switch(
         Group::Healing,
         "self-operation",
         "Let the cluster maintain itself: --initial-cluster-state defaults to 'auto', and old \
@@ -312,7 +318,7 @@ pub(super) const ROWS: &[Row] = &[
         "auto",
         "104857600",
         "Maximum rate for sending snapshots, in bytes per second, or 0 for no limit. 'auto' uses \
-         64 MiB per second plus twice the write rate.",
+         64 MiB per second plus twice the write rate, and no limit while the member is idle.",
     ),
     works(
         Group::Raft,
