@@ -116,6 +116,8 @@ pub struct Member {
     pub(crate) catch_up: CatchUp,
     /// Whether this cluster is the destination of a mirror.
     pub(crate) mirror: Mirror,
+    /// Permits for lease renewals that this member asks the leader to answer.
+    pub(crate) renewals_at_leader: Semaphore,
     /// Limits how many backups can be sent at the same time.
     pub backups: Arc<Semaphore>,
     /// The backups to `--backup-url`.

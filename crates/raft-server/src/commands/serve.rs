@@ -45,7 +45,7 @@ use crate::member::freshness::{CatchUp, follow_cluster};
 use crate::member::incremental_snapshots;
 use crate::member::isolation::{isolation_for, track_isolation};
 use crate::member::join::MemberIdentity;
-use crate::member::lease_ticker::tick_leases;
+use crate::member::lease_ticker::{RENEWALS_AT_LEADER_MAX, tick_leases};
 use crate::member::marker::{self, Marker};
 use crate::member::moves::follow_move;
 use crate::member::outsiders::call_outsiders;
@@ -419,6 +419,7 @@ fn start_node(
         disk_watch: DiskWatch::default(),
         catch_up,
         mirror,
+        renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),
         backups,
         continuous_backups,
         backup_peers: Peers::default(),

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use crate::auth::audit::Audited;
 use crate::auth::{Caller, known};
 use crate::member::Member;
-use crate::store::proposer::write_refused;
+use crate::store::proposer::{decode, partly_applied, write_refused};
 use crate::store::quota::LEASE_COST_BYTES;
 
 /// Grants, renews or revokes a lease for the caller.
@@ -52,7 +52,9 @@ async fn propose(
     caller: Option<&Caller>,
 ) -> Result<LeaseResponse, Status> {
     let command = Bytes::from(change.encode_for(known(caller)));
-    let answer = if let LeaseChange::Revoke { lease } = change {
+    let answer = if let LeaseChange::Renew { .. } = change {
+        renew(member, command).await?
+    } else if let LeaseChange::Revoke { lease } = change {
         revoke(member, lease, command, caller).await?
     } else {
         member.log.propose(command).await?
@@ -87,6 +89,33 @@ async fn revoke(
     });
     audited.end(answer.as_ref());
     answer
+}
+
+/// Proposes a renewal. A member that has fallen behind, for example because its disk hangs, also
+/// asks the leader for the result. Otherwise, the client would give up a lease that is alive. A
+/// second renewal does no harm.
+async fn renew(member: &Member, command: Bytes) -> Result<Response, Status> {
+    member.log.must_not_be_isolated()?;
+    let (raft, mut was_sent) = (&member.raft, false);
+    let at_leader = async {
+        loop {
+            let committed = raft.commit_index();
+            sleep(member.config.heartbeat_interval).await;
+            let is_behind = raft.applied_index() < committed || raft.catch_up_progress().is_some();
+            if is_behind && raft.leader() != Some(raft.id()) {
+                let _permit = member.renewals_at_leader.acquire().await;
+                was_sent = true;
+                if let Ok(answer) = raft.propose_at_leader(command.clone()).await {
+                    return answer;
+                }
+            }
+        }
+    };
+    let answer = tokio::select! {
+        answer = raft.try_propose(command.clone()) => answer.map_err(|error| write_refused(&error)),
+        answer = at_leader => Ok(answer),
+    };
+    decode(&answer.map_err(|status| if was_sent { partly_applied(status) } else { status })?)
 }
 
 /// The minimum time to live, in seconds, as in etcd: a lease outlives an election.
@@ -162,6 +191,10 @@ impl LeaseClock {
         (tick, (term, now - Duration::from_nanos(rest.into())))
     }
 }
+
+/// Renewals that a member sends to the leader at the same time. The leader takes 16 such requests
+/// from all members together.
+pub(crate) const RENEWALS_AT_LEADER_MAX: usize = 4;
 
 /// Time between two checks of the leases.
 const POLL_INTERVAL: Duration = Duration::from_millis(125);
