@@ -119,7 +119,7 @@ impl Health for Api {
         if self.0.is_removed() {
             return Err("this member was removed from the cluster".to_owned());
         }
-        if let Some(message) = self.0.excluding_trouble().or_else(|| self.0.stall()) {
+        if let Some(message) = self.0.excluding_trouble().or_else(|| self.0.why_unreliable()) {
             return Err(message);
         }
         self.0.log.linearizable().await.map_err(|status| status.message().to_owned())

@@ -50,6 +50,17 @@ impl Member {
         })
     }
 
+    /// Why an operator can't count on this member, although it may serve reads. Before a rolling
+    /// restart stops a member, it relies on the health checks of all the others.
+    pub(crate) fn why_unreliable(&self) -> Option<String> {
+        self.stall().or_else(|| {
+            let status = self.raft.metrics().status();
+            let is_stuck = status.durable < status.last_applied
+                && self.raft.unhealthy_voters().contains(&self.raft.id());
+            is_stuck.then(|| "this member isn't storing writes in time; check its disk".to_owned())
+        })
+    }
+
     /// The remedy, if too few voters are connected for an election.
     fn missing_voters(&self) -> Option<String> {
         let (status, network) = (self.raft.metrics().status(), self.raft.metrics().network());
@@ -78,7 +89,7 @@ impl Member {
             }
             sleep(self.config.heartbeat_interval).await;
         }
-        self.stall()
+        self.why_unreliable()
     }
 
     /// Why this member must not answer from its store, if a trouble is the reason.

@@ -273,9 +273,19 @@ async fn no_member_counts_on_a_voter_whose_disk_hangs() {
             .await;
         }
     };
+    let is_ready = async |status| {
+        eventually("the member's readiness follows its disk", || async {
+            let address = cluster.ports().client((leader + 1) % 3);
+            let response = raft_tests::http(address, "GET", "/readyz").await;
+            response.ok().filter(|response| response.status == status).ok_or("not yet")
+        })
+        .await;
+    };
     disks[(leader + 1) % 3].hold_syncs();
     cluster.client(leader).write("k", "v").await.unwrap();
     all_tolerate(0).await;
+    is_ready(503).await;
     disks[(leader + 1) % 3].release_syncs();
     all_tolerate(1).await;
+    is_ready(200).await;
 }
