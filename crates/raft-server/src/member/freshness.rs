@@ -283,7 +283,9 @@ async fn publish_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert
             Freshness::Excluded
         } else if !has_caught_up {
             Freshness::Empty
-        } else if is_quiet && is_left_behind_by_leader(member) {
+        } else if member.raft.catch_up_progress().is_some() {
+            // The leader has committed entries that this member lacks, for example because its disk
+            // is too far behind to get more. Those entries may change the users.
             Freshness::Behind
         } else if member.log.is_isolated() {
             // A member that the leader can't hear still gets entries, so it's never quiet.
@@ -300,14 +302,6 @@ async fn publish_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert
         member.publish(freshness, rules);
         sleep(member.config.heartbeat_interval).await;
     }
-}
-
-/// Whether a member that makes no progress has its own disk to blame. A leader stops sending
-/// entries to a member whose disk is too far behind. That member has applied all that it has, but
-/// it isn't cut off, and its cluster may have changed the users since.
-fn is_left_behind_by_leader(member: &Member) -> bool {
-    let status = member.raft.metrics().status();
-    status.leader.is_some() && status.durable < status.last_applied
 }
 
 /// Returns when a read index takes longer than an election timeout. A follower that gets entries

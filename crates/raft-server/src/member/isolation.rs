@@ -28,7 +28,7 @@ pub(crate) async fn track_isolation(member: Arc<Member>) {
         if is_isolated && !was_isolated {
             tracing::warn!(
                 "this member can't reach a quorum and is sending its clients to other members; \
-                 check that peer connections work in both directions"
+                 check its disk, and that peer connections work in both directions"
             );
         } else if was_isolated && !is_isolated {
             tracing::info!("this member has stopped sending its clients to other members");
