@@ -127,3 +127,50 @@ fn take_round_trip(reader: &mut Reader) -> Result<Option<Duration>, CodecError> 
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::fixtures::n;
+
+    const BYTES: [u8; 18] = [1, 2, 5, 1, 3, 100, 2, 1, 3, 7, 0, 10, 1, 2, 20, 0xc0, 0x84, 0x3d];
+
+    fn decode(bytes: &[u8]) -> Result<News, CodecError> {
+        News::decode(&mut Reader::new(Bytes::copy_from_slice(bytes)))
+    }
+
+    #[test]
+    fn the_bytes_are_the_documented_ones() {
+        let round_trips = BTreeMap::from([(n(3), Duration::from_micros(100))]);
+        let measurement = Measurement { node: n(2), age: Duration::from_micros(5), round_trips };
+        let last_move = LeaderMove {
+            from: n(1),
+            to: n(3),
+            term: Term::new(7),
+            reason: MoveReason::PartlyConnected,
+            from_round_trip: None,
+            to_round_trip: Some(Duration::from_micros(9)),
+            unreachable: vec![n(2)],
+            age: Duration::from_micros(20),
+            pause: Duration::from_secs(1),
+        };
+        let news = News { measurements: vec![measurement], last_move: Some(last_move) };
+        let mut bytes = BytesMut::new();
+        news.encode(&mut bytes);
+        assert_eq!(bytes[..], BYTES);
+        assert_eq!(decode(&BYTES).unwrap(), news);
+        assert!((0..BYTES.len()).all(|len| decode(&BYTES[..len]).is_err()));
+    }
+
+    #[test]
+    fn a_move_with_an_unknown_reason_is_skipped() {
+        let mut bytes = BYTES;
+        bytes[6] = 4;
+        let news = decode(&bytes).unwrap();
+        assert_eq!((news.measurements.len(), news.last_move), (1, None));
+    }
+}
