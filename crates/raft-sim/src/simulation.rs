@@ -29,6 +29,7 @@ mod process;
 mod queue;
 pub(crate) mod regions;
 mod sessions;
+mod slow_members;
 mod snapshots;
 mod split_checks;
 pub(crate) mod splits;
@@ -59,6 +60,7 @@ use self::inputs::Input;
 use self::machine::{DiskWork, Machine, Stage};
 use self::network::{Network, Packet, machine_of};
 use self::queue::Queue;
+use self::slow_members::SlowMembers;
 use self::splits::{Descent, NEW_GROUPS, Splitting};
 
 /// Everything that defines a simulation, except its random choices.
@@ -95,6 +97,7 @@ pub(crate) struct Simulation {
     other_groups: Vec<Group>,
     pub(crate) damage_rules: DamageRules,
     pub(crate) nemesis: Nemesis,
+    slow_members: SlowMembers,
     /// How long election timeouts may become where they adapt to the network, in nanoseconds.
     pub(crate) adaptive_ns: Option<u64>,
     pub(crate) coverage: Coverage,
@@ -149,8 +152,9 @@ impl Simulation {
         }
         let has_past = setup.past_ppm > 0 && choices.chance(Site::Core, setup.past_ppm);
         let parameters = if has_past { parameters.with_past(&choices) } else { parameters };
-        let parameters =
+        let mut parameters =
             if setup.fixed.is_regional { parameters.without_disturbance() } else { parameters };
+        parameters.has_slow_members = parameters.suits_slow_members(&setup.fixed);
         let nodes = usize::try_from(parameters.machines).expect("a simulation has few nodes");
         let adapts =
             choices.chance(Site::Members, 250_000) && !setup.fixed.is_regional && !has_past;
@@ -177,6 +181,7 @@ impl Simulation {
         });
         simulation.arm_damage();
         simulation.schedule_habit();
+        simulation.schedule_slowness();
         if !simulation.parameters.faults.is_empty() {
             let at = simulation.random_time(simulation.parameters.fault_ns);
             simulation.push(at, Event::DrawFault);
@@ -220,6 +225,7 @@ impl Simulation {
             other_groups: (1..parameters.groups).map(group).collect(),
             damage_rules: DamageRules::new(parameters.class),
             nemesis: Nemesis::default(),
+            slow_members: SlowMembers::default(),
             adaptive_ns,
             coverage: Coverage::default(),
             tickets: 0,
@@ -315,12 +321,19 @@ impl Simulation {
     }
 
     pub(crate) fn dispatch(&mut self, event: Event) -> Check {
-        if let Some(machine) = event.machine()
-            && let Some(backlog) = &mut self.machines[machine].backlog
-        {
+        let Some(machine) = event.machine() else { return self.handle(event) };
+        if let Some(backlog) = &mut self.machines[machine].backlog {
             backlog.push((self.group.position, event));
             return Ok(());
         }
+        if let Some(at) = self.starved_until(machine) {
+            self.push(at, event);
+            return Ok(());
+        }
+        self.handle(event)
+    }
+
+    fn handle(&mut self, event: Event) -> Check {
         match event {
             Event::Arrive(packet) => self.arrive(&packet),
             Event::Timer { machine, life, at } => self.timer(machine, life, at),
@@ -366,6 +379,11 @@ impl Simulation {
             Event::ChunkReceived { request, chunk } => self.on_chunk(&request, chunk),
             Event::ChunkTimeout { machine, life, fetch, asked } => {
                 self.on_chunk_timeout(machine, life, fetch, asked)
+            }
+            Event::Measure { machine, life } => self.measure(machine, life),
+            Event::MoveSlowness => {
+                self.on_move_slowness();
+                Ok(())
             }
             Event::DrawFault => self.draw_fault(),
             Event::Habit => self.act_carelessly(),

@@ -105,6 +105,8 @@ pub(crate) struct Parameters {
     pub(crate) healing: Option<Healing>,
     /// Set if the run has incidents in the place of a storm.
     pub(crate) past: Option<Past>,
+    /// Whether one machine stays slow, and the nodes place their leader by round trips.
+    pub(crate) has_slow_members: bool,
 }
 
 impl Deref for Parameters {
@@ -221,6 +223,7 @@ impl Parameters {
             habits,
             healing,
             past: None,
+            has_slow_members: false,
         }
     }
 
@@ -262,6 +265,7 @@ impl Parameters {
             )
             .with_seed(seed)
             .with_limits(self.limits.clone());
+        config.leader_placement = self.has_slow_members;
         if !self.pre_vote {
             config = config.without_pre_vote_returning_nodes_disturb();
         }
@@ -323,6 +327,7 @@ impl Parameters {
         rows.push(("bootstrap rule".to_owned(), format!("{:?}", self.founding)));
         rows.push(("upgraded from version 0.1".to_owned(), self.upgrades.to_string()));
         rows.push(("healing".to_owned(), format!("{:?}", self.healing)));
+        rows.push(("a member stays slow".to_owned(), self.has_slow_members.to_string()));
         rows.push(("startup scenario".to_owned(), format!("{:?}", self.past)));
         let habits: Vec<&str> = self.habits.iter().map(|habit| habit.name()).collect();
         rows.push(("risky operator actions".to_owned(), habits.join(", ")));

@@ -115,6 +115,8 @@ impl Simulation {
             | Event::GiveUp { .. }
             | Event::SendKept { .. }
             | Event::ChunkTimeout { .. }
+            | Event::Measure { .. }
+            | Event::MoveSlowness
             | Event::DrawFault
             | Event::Habit
             | Event::Operate

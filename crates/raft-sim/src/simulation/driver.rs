@@ -202,6 +202,7 @@ impl Simulation {
             || !state.has_voice()
             || state.membership().awaits_record(id);
         let is_removed = process.raft.is_removed();
+        let declines = declines || self.may_have_stepped_aside(machine, now);
         if is_stalled || has_other_disk || misses || declines || after == RoleName::Learner {
             self.group.election_rules.restart_timeout(id, now);
         }

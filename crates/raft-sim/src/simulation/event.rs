@@ -28,6 +28,8 @@ pub(crate) enum Event {
     ChunkRequested(ChunkRequest),
     ChunkReceived { request: ChunkRequest, chunk: Option<Chunk> },
     ChunkTimeout { machine: usize, life: u64, fetch: u64, asked: u64 },
+    Measure { machine: usize, life: u64 },
+    MoveSlowness,
     DrawFault,
     Habit,
     Operate,
@@ -56,12 +58,14 @@ impl Event {
             | Self::Stopped { machine, .. }
             | Self::Unreachable { machine, .. }
             | Self::Connected { machine, .. }
+            | Self::Measure { machine, .. }
             | Self::Request { machine, .. } => Some(*machine),
             Self::Start { .. }
             | Self::Resume { .. }
             | Self::Client { .. }
             | Self::GiveUp { .. }
             | Self::SendKept { .. }
+            | Self::MoveSlowness
             | Self::DrawFault
             | Self::Habit
             | Self::Operate

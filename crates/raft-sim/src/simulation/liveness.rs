@@ -107,6 +107,7 @@ impl Simulation {
         self.each_group(|simulation| needs.push(simulation.needs()));
         let core = self.draw_core(&needs);
         self.heal_all();
+        self.slow_down_a_machine();
         let mut bystanders = Vec::new();
         for machine in 0..self.machines.len() {
             if core.is_empty() {
@@ -514,6 +515,7 @@ impl Simulation {
             .or_else(|| self.unhealed(&core, &self.group.liveness.as_ref()?.bystanders))
             .or_else(|| self.unrest(&core))
             .or_else(|| self.unrepaired())
+            .or_else(|| self.misplaced(&core))
             .or_else(|| self.unaware_of_removal(&core))
     }
 

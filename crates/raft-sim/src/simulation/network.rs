@@ -207,6 +207,22 @@ impl Network {
         Some((now + profile.delay_ns + length + jitter).max(clogged))
     }
 
+    /// Draws how long a ping takes in one direction; `None` if the link lets nothing through.
+    pub(crate) fn ping_ns(
+        &self,
+        now: u64,
+        from: NodeId,
+        to: NodeId,
+        choices: &Choices,
+    ) -> Option<u64> {
+        let link = &self.links[machine_of(from) * self.nodes + machine_of(to)];
+        if link.is_cut || link.clogged_until > now {
+            return None;
+        }
+        let jitter_ns = self.profile.jitter_ns + if link.slow_until > now { SLOW_NS } else { 0 };
+        Some(self.profile.delay_ns + link.length_ns + choices.choose(Site::Delay, jitter_ns))
+    }
+
     fn packet(&mut self, group: usize, from: Peer, to: NodeId, frame: Bytes) -> Packet {
         self.packets += 1;
         Packet { number: self.packets, group, from, to, frame, is_damaged: false }

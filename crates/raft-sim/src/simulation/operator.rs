@@ -371,8 +371,15 @@ impl Simulation {
         to: Option<NodeId>,
     ) -> Result<Result<NodeId, TransferError>, Failure> {
         let (node, now) = (self.machines[machine].id, self.machines[machine].clock.at(self.now));
+        // Most transfers don't pause placement, or few runs with an operator would see a move.
+        let pauses =
+            self.parameters.has_slow_members && self.choices.chance(Site::Operator, 100_000);
         let process = self.machines[machine].process_mut().expect("it listens");
-        let begun = process.raft.transfer_leadership(now, to);
+        let begun = if pauses {
+            process.raft.transfer_leadership_for_operator(now, to)
+        } else {
+            process.raft.transfer_leadership(now, to)
+        };
         if let Ok(to) = begun {
             if !process.raft.state().membership().voters().contains(&to) {
                 let text = format!("{node} transfers leadership to {to}, which has no vote");

@@ -198,6 +198,7 @@ impl Simulation {
         })?;
         self.record_process(machine, ProcessState::Up, "takes part");
         self.connect(machine);
+        self.schedule_measurement(machine);
         // Messages that were sent to the previous process may reach this one.
         let knows_late =
             self.parameters.faults.contains(&Fault::Late) && self.group.liveness.is_none();
