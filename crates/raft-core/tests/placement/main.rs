@@ -1,5 +1,8 @@
 //! Leader placement in simulated time: when the leader moves, and when it must stay.
 
+#![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
+#![expect(clippy::print_stdout, reason = "a test that fails shows its seed")]
+
 mod cluster;
 #[path = "../support/thorough.rs"]
 mod thorough;
@@ -10,6 +13,8 @@ use raft_core::Time;
 use raft_core::placement::{Condition, MoveReason};
 
 use crate::cluster::{Cluster, MILLI, SECOND, Stops, id};
+
+type Fault = fn(&mut Cluster, u64);
 
 const MINUTE: Duration = Duration::from_mins(1);
 
@@ -110,12 +115,12 @@ fn a_leader_on_lossy_links_hands_over() {
     });
 }
 
-/// The links carry half of the load, so no follower gets the whole log before the transfer times
-/// out.
+/// The links carry a quarter of the load, so no follower gets the whole log before the transfer
+/// times out.
 #[test]
 fn a_leader_on_saturated_links_resigns() {
     on_clusters(|cluster| {
-        cluster.load(20 * MILLI);
+        cluster.load(10 * MILLI);
         for peer in 2..=cluster.hosts.len() as u64 {
             cluster.link(1, peer).per_entry = 40 * MILLI + cluster.part_of(4 * MILLI);
         }
@@ -148,7 +153,7 @@ fn a_leader_that_one_follower_cannot_dial_hands_over() {
 
 #[test]
 fn a_sick_follower_is_reported_and_moves_nothing() {
-    let faults: [(fn(&mut Cluster, u64), _); 3] =
+    let faults: [(Fault, Condition); 3] =
         [(make_far, Condition::Slow), (starve, Condition::Slow), (cut_off, Condition::Unreachable)];
     for (fault, expected) in faults {
         on_clusters(|cluster| {

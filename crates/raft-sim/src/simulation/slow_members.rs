@@ -200,11 +200,11 @@ impl Simulation {
         if is_recent && moved.reason != MoveReason::Operator {
             self.slow_members.moves.insert(moved.term);
         }
-        let moves = &self.slow_members.moves;
-        if moves.len() <= MOVES_MAX {
+        let terms = &self.slow_members.moves;
+        if terms.len() <= MOVES_MAX {
             return Ok(());
         }
-        let text = format!("the delays are constant, and the leader moved in the terms {moves:?}");
+        let text = format!("the delays are constant, and the leader moved in the terms {terms:?}");
         Err(Failure::on_node("placement", node, text))
     }
 
