@@ -273,7 +273,7 @@ impl Member {
 
     fn no_leader(&self) -> Status {
         if self.has_never_had_leader() {
-            return Status::unavailable("etcdserver: server is starting and has no leader yet");
+            return Status::unavailable(NO_LEADER_YET);
         }
         EtcdError::NoLeader.into()
     }
@@ -343,6 +343,9 @@ impl Member {
         self.raft.leader().map_or(0, NodeId::get)
     }
 }
+
+/// The error of a member that has had no leader since it started.
+pub(crate) const NO_LEADER_YET: &str = "etcdserver: server is starting and has no leader yet";
 
 /// How many election timeouts a stream that requires a leader waits for one.
 const STREAM_TIMEOUTS: u32 = 3;

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use crate::api::encoding::Reply;
 use crate::frontend::grpc::{IncomingBody, IncomingRequest, deadline};
+use crate::member::NO_LEADER_YET;
 
 /// The latest calls that were reset and haven't come back, oldest first.
 #[derive(Debug, Default)]
@@ -67,6 +68,10 @@ impl Call {
         from: SocketAddr,
         IncomingRequest { head, body, .. }: &IncomingRequest,
     ) -> Option<Self> {
+        // The client reopens a watch after every reset, so it would never report the error.
+        if head.path() == "/etcdserverpb.Watch/Watch" {
+            return None;
+        }
         let message = match body {
             IncomingBody::Complete(message) => &message[..],
             IncomingBody::Streaming(_) => &[],
@@ -90,7 +95,7 @@ impl Call {
         }
         let Some(at_client) = earlier.time_left.checked_sub(self.time_left) else { return false };
         let at_member = self.arrived.saturating_duration_since(earlier.arrived);
-        at_client.abs_diff(at_member) <= JITTER_MAX
+        at_member <= RETRY_TIME_MAX && at_client.abs_diff(at_member) <= JITTER_MAX
     }
 }
 
@@ -98,7 +103,10 @@ impl Call {
 pub(super) fn is_no_leader(reply: &Reply) -> bool {
     let Reply::Http(response) = reply else { return false };
     let status = Status::from_header_map(response.headers());
-    status.is_some_and(|status| EtcdError::from_status(&status) == Some(EtcdError::NoLeader))
+    status.is_some_and(|status| {
+        EtcdError::from_status(&status) == Some(EtcdError::NoLeader)
+            || status.message() == NO_LEADER_YET
+    })
 }
 
 /// Whether a client is known to send this message again after a reset.
@@ -115,7 +123,11 @@ const RETRIED_BYTES_MAX: usize = 256 << 10;
 /// identical calls for retries.
 const JITTER_MAX: Duration = Duration::from_millis(20);
 
-/// The number of calls to remember. A retry follows within one round trip.
+/// A retry follows within one round trip, even from a distant client. Later calls may have the same
+/// content and deadline because they share a context.
+const RETRY_TIME_MAX: Duration = Duration::from_millis(300);
+
+/// The number of calls to remember.
 const CALLS_MAX: usize = 1024;
 
 #[cfg(test)]
@@ -136,6 +148,7 @@ mod tests {
         assert!(call(start, 160, 4850).is_retry_of(&first), "a distant client");
         assert!(!call(start, 100, 5000).is_retry_of(&first), "a later deadline");
         assert!(!call(start, 100, 1000).is_retry_of(&first), "an earlier deadline");
+        assert!(!call(start, 1000, 4000).is_retry_of(&first), "a later call with the same context");
         assert!(!Call { digest: 2, ..first }.is_retry_of(&first), "different content");
     }
 
@@ -174,5 +187,6 @@ mod tests {
             let reply = Reply::Http(Status::from(error).into_http());
             assert_eq!(is_no_leader(&reply), error == EtcdError::NoLeader, "{error:?}");
         }
+        assert!(is_no_leader(&Reply::Http(Status::unavailable(NO_LEADER_YET).into_http())));
     }
 }
