@@ -390,7 +390,7 @@ impl RaftNode {
         let deadline = match &self.state.role {
             Role::Follower(follower) => follower.deadline(),
             Role::Candidate(candidate) => candidate.deadline(),
-            Role::Leader(leader) => leader.deadline(),
+            Role::Leader(leader) => leader.deadline(self.state.server.now),
         };
         let state = &self.state.server;
         match state.repair_at().or_else(|| state.founding_at()) {

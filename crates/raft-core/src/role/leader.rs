@@ -515,8 +515,9 @@ impl Leader {
         Transition::Stay
     }
 
-    pub(crate) fn deadline(&self) -> Deadline {
-        let read_round_at = self.reads.paused_until().unwrap_or(Time::NEVER);
+    pub(crate) fn deadline(&self, now: Time) -> Deadline {
+        // The pause may have ended long before the reads arrived, which doesn't make the host late.
+        let read_round_at = self.reads.paused_until().map_or(Time::NEVER, |at| at.max(now));
         let at = self.heartbeat_at.min(self.notice.due()).min(read_round_at);
         Deadline { at, reason: DeadlineReason::Heartbeat }
     }

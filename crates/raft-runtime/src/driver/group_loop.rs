@@ -200,7 +200,7 @@ impl GroupLoop {
             // Timeouts are handled after all queued inputs, which may contain a heartbeat.
             let due = self.node.deadline();
             let turn = self.turn.take();
-            if now >= due.at && self.has_turn(turn) {
+            if now >= due.at && (due.reason == DeadlineReason::ReadIndex || self.has_turn(turn)) {
                 self.note_late_heartbeat(due, now);
                 self.node.set_overloaded(self.is_loaded);
                 self.node.handle_timeout(now);
