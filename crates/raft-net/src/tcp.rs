@@ -137,12 +137,12 @@ pub struct TcpConfig {
     /// 10 s.
     pub fetch_idle_max: Duration,
     /// The total rate at which this node sends snapshots, in bytes per second. Zero means
-    /// unlimited. The default is one byte more than 64 MiB, which is about half of a gigabit link.
+    /// unlimited. The default is 64 MiB, which is about half of a gigabit link.
     ///
     /// If you keep the default, the limit adapts to this node's other work. It applies only while
     /// the node is [active](ChunkStore::activity), and each transfer raises it by twice the rate at
-    /// which the node writes its log, so that transfers can outpace new writes. Any other value,
-    /// including exactly 64 MiB, is a fixed limit.
+    /// which the node writes its log, so that transfers can outpace new writes. Any other value is
+    /// a fixed limit.
     pub fetch_bytes_per_second_max: u64,
     /// The maximum number of snapshots that this node sends at the same time. Further requests are
     /// rejected as busy. Each transfer holds one chunk in memory. The default is 4.

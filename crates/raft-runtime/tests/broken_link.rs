@@ -116,7 +116,8 @@ async fn a_transfer_that_breaks_three_times_goes_on_where_it_stopped() {
     assert_eq!(taken.received, 1);
     let chunks = snapshot.data_bytes.div_ceil(1 << 20) + 1;
     assert_eq!(taken.chunks_received, chunks, "each was taken once");
-    assert!(served.chunks_served <= chunks + 3, "one was under way at each break: {served:?}");
+    // The window of requests grows with the chunks that have arrived on a connection.
+    assert!(served.chunks_served <= chunks + 3 * 3, "at most three per break: {served:?}");
     let most = snapshot.data_bytes + 4 * (1 << 20);
     assert!(carried < most, "{carried} bytes for {} of data", snapshot.data_bytes);
     let value = second.read(Consistency::Linearizable, "key7").await.unwrap();

@@ -73,8 +73,8 @@ pub struct SnapshotManager {
     names: Mutex<Names>,
     state: Mutex<State>,
     log_bytes_written: AtomicU64,
-    /// How often the host has called `note_reads`.
-    read_batches: AtomicU64,
+    /// How often the host has called `note_activity`.
+    activity: AtomicU64,
 }
 
 /// Which builds and receivers may give the files of each group their final names.
@@ -192,7 +192,7 @@ impl SnapshotManager {
     ) -> Result<Self, SnapshotError> {
         let directory: PathBuf = directory.into();
         let blobs = Arc::new(Blobs::new(Arc::clone(&disk), directory.clone()));
-        let (compression, names, state, log_bytes_written, read_batches) = Default::default();
+        let (compression, names, state, log_bytes_written, activity) = Default::default();
         let manager = Self {
             disk,
             directory,
@@ -201,7 +201,7 @@ impl SnapshotManager {
             names,
             state,
             log_bytes_written,
-            read_batches,
+            activity,
         };
         manager.create_directory()?;
         let files = manager.list()?;
@@ -331,11 +331,11 @@ impl SnapshotManager {
         self.log_bytes_written.store(bytes, Ordering::Relaxed);
     }
 
-    /// Records that this node is serving reads, which changes the result of
+    /// Records that this node is serving reads or writes, which changes the result of
     /// [`ChunkStore::activity`](raft_core::ChunkStore::activity). A transport then keeps snapshot
     /// transfers within its default rate limit. This method doesn't block.
-    pub fn note_reads(&self) {
-        self.read_batches.fetch_add(1, Ordering::Relaxed);
+    pub fn note_activity(&self) {
+        self.activity.fetch_add(1, Ordering::Relaxed);
     }
 
     /// While the disk has no room, [`remove_old`](Self::remove_old) keeps no spare snapshot.

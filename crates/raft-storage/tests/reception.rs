@@ -76,7 +76,7 @@ fn writes_and_reads_count_as_activity_but_serving_a_snapshot_does_not() {
     manager.note_log_bytes_written(4096);
     let after_write = manager.activity().unwrap();
     assert_ne!(after_write, idle);
-    manager.note_reads();
+    manager.note_activity();
     assert_ne!(manager.activity(), Some(after_write));
 }
 

@@ -309,11 +309,13 @@ struct RateLimiter {
 struct Activity {
     value: u64,
     since: Instant,
+    /// Whether this value came soon after the previous one. A lone request, such as a health check,
+    /// doesn't make a node busy.
+    is_sustained: bool,
 }
 
-/// The default limit, which adapts to the node's other work. The extra byte tells it apart from a
-/// limit of 64 MiB that an application has chosen.
-pub(super) const DEFAULT_RATE: u64 = (64 << 20) + 1;
+/// The default limit, which adapts to the node's other work.
+pub(super) const DEFAULT_RATE: u64 = 64 << 20;
 
 /// A node counts as idle once it has had no other work for this long. This is longer than the gap
 /// between the writes of a single client, even if each write has to cross an ocean.
@@ -345,10 +347,14 @@ impl RateLimiter {
             return true;
         };
         let mut last = self.last_activity.lock();
-        let since = last.filter(|last| last.value == value).map_or(now, |last| last.since);
-        *last = Some(Activity { value, since });
+        let is_recent = |activity: Activity| now - activity.since < IDLE_AFTER;
+        let current = match *last {
+            Some(unchanged) if unchanged.value == value => unchanged,
+            before => Activity { value, since: now, is_sustained: before.is_none_or(is_recent) },
+        };
+        *last = Some(current);
         drop(last);
-        now - since < IDLE_AFTER
+        current.is_sustained && is_recent(current)
     }
 
     fn slice_bytes(&self) -> usize {
@@ -404,14 +410,14 @@ mod tests {
     #[test]
     fn only_the_default_rate_is_lifted_and_only_while_the_node_is_idle() {
         let begin = now();
-        let (default, chosen) = (RateLimiter::new(DEFAULT_RATE), RateLimiter::new(64 << 20));
+        let (default, chosen) = (RateLimiter::new(DEFAULT_RATE), RateLimiter::new(1 << 20));
         let slices = [
             (0, Some(7), true),
             (249, Some(7), true),
             (250, Some(7), false),
             (900, Some(7), false),
-            // A single write or read brings the limit back for the very next slice.
-            (901, Some(8), true),
+            // The second of two requests brings the limit back.
+            (901, Some(8), false),
             (1_100, Some(9), true),
             (1_300, Some(9), true),
             (1_350, Some(9), false),

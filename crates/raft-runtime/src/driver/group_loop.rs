@@ -190,6 +190,10 @@ impl GroupLoop {
             }
             self.begin_reads(now, reads);
             self.space_rounds(log_end);
+            if self.node.state().log().last().index > log_end {
+                // A node whose disk is stalled writes nothing, but it's still serving writes.
+                self.snapshot_manager.note_activity();
+            }
 
             if now >= self.shared.tickets.due() {
                 let expired = self.shared.tickets.expire(now);
@@ -396,7 +400,7 @@ impl GroupLoop {
     fn begin_reads(&mut self, now: Time, mut readers: Vec<(ReadMode, Reader)>) {
         while let Some((consistency, _)) = readers.first() {
             let consistency = *consistency;
-            self.snapshot_manager.note_reads();
+            self.snapshot_manager.note_activity();
             let (same_mode, later) = readers.into_iter().partition(|(c, _)| *c == consistency);
             readers = later;
             let same_mode: Vec<(ReadMode, Reader)> = same_mode;

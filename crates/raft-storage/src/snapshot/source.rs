@@ -124,7 +124,7 @@ impl ChunkStore for SnapshotManager {
     }
 
     fn activity(&self) -> Option<u64> {
-        Some(self.log_bytes_written() + self.read_batches.load(Ordering::Relaxed))
+        Some(self.log_bytes_written() + self.activity.load(Ordering::Relaxed))
     }
 }
 
