@@ -151,7 +151,8 @@ pub struct Limits {
     pub uncommitted_bytes_max: u64,
     /// The maximum size of the entries in flight to one follower, in bytes. The default is 8 MiB.
     ///
-    /// For full throughput, set this to at least the bandwidth times the round-trip time.
+    /// For full throughput, set this to at least the bandwidth times the round-trip time. The
+    /// same limit bounds how far a node [applies ahead of its disk](crate::ApplyWhen::Committed).
     pub inflight_bytes_max: u64,
     /// The maximum number of entries in flight to one follower. The default is 65,536.
     pub inflight_entries_max: u64,

@@ -325,9 +325,18 @@ async fn require_lowest_version(raft: &Raft) -> Result<(), Failure> {
 /// Waits for an entry after a position. Fails if this node may be cut off from those that come.
 async fn has_changes(raft: &Raft, position: Position) -> Result<bool, Failure> {
     raft.confirm(position).await?;
-    let next = raft.wait_for_effects(position.index().next());
+    let index = position.index().next();
+    // A page is read from the disk, and the caller must not hold a turn while it waits for that.
+    let next = async {
+        raft.wait_for_effects(index).await?;
+        raft.wait_durable(index).await
+    };
     if let Ok(waited) = timeout(raft.operation_timeout, next).await {
         return Ok(waited.map(|()| true)?);
+    }
+    if raft.applied_index() >= index {
+        // This node's disk is stalled, so the client is better off at another node.
+        return Err(Failure::Unanswered);
     }
     raft.barrier(Consistency::Linearizable).await?;
     Ok(false)
