@@ -130,7 +130,7 @@ async fn a_slow_leader_hands_over_and_every_node_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_application_pauses_placement_with_a_transfer_but_not_with_a_shutdown() {
+async fn a_transfer_by_the_application_is_an_operators_move_but_a_shutdown_is_not() {
     let mut nodes = start(&Arc::default()).await;
     let stopped = nodes.remove(0);
     stopped.shutdown().await;
@@ -141,6 +141,5 @@ async fn the_application_pauses_placement_with_a_transfer_but_not_with_a_shutdow
 
     let moved = first_move(follower).await;
     assert_eq!((moved.from, moved.reason), (leader.id(), MoveReason::Operator));
-    assert!(follower.placement().paused_for > Some(Duration::from_mins(30)));
     assert_eq!(stopped.placement().last_move, None);
 }

@@ -193,16 +193,8 @@ impl SnapshotManager {
         let directory: PathBuf = directory.into();
         let blobs = Arc::new(Blobs::new(Arc::clone(&disk), directory.clone()));
         let (compression, names, state, log_bytes_written, activity) = Default::default();
-        let manager = Self {
-            disk,
-            directory,
-            compression,
-            blobs,
-            names,
-            state,
-            log_bytes_written,
-            activity,
-        };
+        let manager =
+            Self { disk, directory, compression, blobs, names, state, log_bytes_written, activity };
         manager.create_directory()?;
         let files = manager.list()?;
         for damage in files.iter().filter_map(|path| manager.blobs.load(path).err()) {

@@ -1,6 +1,5 @@
 //! The host's side of leader placement (`placement.rs`): measurements in, and status out.
 
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::RaftNode;
@@ -53,9 +52,9 @@ impl RaftNode {
     /// Like [`transfer_leadership`](Self::transfer_leadership), but for a transfer that a person
     /// asked for.
     ///
-    /// If the transfer succeeds, [placement](crate::placement) pauses for an hour on all members,
-    /// so that it doesn't undo the operator's choice. Use `transfer_leadership` for transfers that
-    /// your host makes by itself, for example when it shuts down.
+    /// If the new leader is slow or partly connected, [placement](crate::placement) leaves it in
+    /// place for an hour, so that the operator's choice isn't undone. Use `transfer_leadership` for
+    /// transfers that your host makes by itself, for example when it shuts down.
     ///
     /// # Errors
     ///
@@ -66,7 +65,7 @@ impl RaftNode {
         to: Option<NodeId>,
     ) -> Result<NodeId, TransferError> {
         let to = self.transfer_leadership(now, to)?;
-        self.state.server.start_move(MoveReason::Operator);
+        self.state.server.start_move(MoveReason::Operator, to);
         Ok(to)
     }
 
@@ -86,12 +85,11 @@ impl RaftNode {
     /// so refresh it after [`handle_round_trips`](Self::handle_round_trips) and after a move.
     pub fn placement(&self) -> PlacementStatus {
         let state = &self.state.server;
-        let voters: Vec<NodeId> = state.membership.voters().iter().copied().collect();
         PlacementStatus {
             is_enabled: state.config.leader_placement,
-            members: state.placement.checks.members(state.now, &voters),
+            members: state.placement.checks.members(state.now, &state.measuring_voters()),
             last_move: state.placement.moves.last_shown(state.now),
-            paused_for: state.placement.moves.paused_for(state.now),
+            paused_for: state.placement.moves.paused_for(state.now, self.state.leader()),
         }
     }
 
@@ -145,8 +143,8 @@ impl ServerState {
     fn check_members(&mut self, round_trips: impl IntoIterator<Item = (NodeId, Duration)>) {
         let (now, me, commit_index) = (self.now, self.me.node, self.commit_index());
         let members = self.membership.members();
-        let round_trips =
-            round_trips.into_iter().filter(|(peer, _)| members.contains_key(peer)).collect();
+        // A peer that isn't a member here may be one in a membership that this node still lacks.
+        let round_trips = round_trips.into_iter().collect();
         let links = &mut self.placement.links;
         links.record(now, me, Measurement { node: me, age: Duration::ZERO, round_trips });
         links.expire(now);

@@ -4,6 +4,9 @@
 //! going around in circles, placement pauses after each move. The pause starts at a minute and
 //! doubles whenever the next move comes soon after it ends, up to an hour.
 //!
+//! An operator who transfers leadership to a slow member overrules placement, so that member may
+//! lead for an hour. Choosing a healthy member overrules nothing and causes no pause.
+//!
 //! The leader that steps aside records the move once it sees who took over. From then on, every
 //! member repeats the move in its reports, so the pause also binds later leaders and members that
 //! restart.
@@ -19,7 +22,7 @@ use crate::{NodeId, Term, Time};
 
 const PAUSE_MIN: Duration = Duration::from_mins(1);
 
-/// The longest pause, which is also the pause after an operator's transfer.
+/// The longest pause, which is also the pause after an operator has chosen a slow member.
 pub(super) const PAUSE_MAX: Duration = Duration::from_hours(1);
 
 /// If the leader stays for this long after a pause has ended, the next pause is the shortest again.
@@ -38,6 +41,9 @@ pub(crate) struct Attempt {
     pub(crate) reason: MoveReason,
     pub(crate) started_at: Time,
     pub(crate) from: NodeId,
+    pub(crate) to: NodeId,
+    /// Whether placement itself would have accepted `to` as the leader.
+    pub(crate) is_target_suitable: bool,
     pub(crate) term: Term,
     /// The check that was the newest when the transfer started.
     pub(crate) check: Option<Check>,
@@ -80,6 +86,10 @@ impl Moves {
         else {
             return false;
         };
+        // A slow leader is glad of any successor, but an operator asked for a particular one.
+        if attempt.reason == MoveReason::Operator && leader != attempt.to {
+            return false;
+        }
         let rank = |node| attempt.check.as_ref()?.ranks.get(&node);
         let record = LeaderMove {
             from: attempt.from,
@@ -90,15 +100,15 @@ impl Moves {
             to_round_trip: rank(leader).and_then(Rank::round_trip),
             unreachable: rank(attempt.from).map_or_else(Vec::new, |rank| rank.unreachable.clone()),
             age: Duration::ZERO,
-            pause: self.next_pause(now, attempt.reason),
+            pause: self.next_pause(now, &attempt),
         };
         self.learn(now, record);
         true
     }
 
-    fn next_pause(&self, now: Time, reason: MoveReason) -> Duration {
-        if reason == MoveReason::Operator {
-            return PAUSE_MAX;
+    fn next_pause(&self, now: Time, attempt: &Attempt) -> Duration {
+        if attempt.reason == MoveReason::Operator {
+            return if attempt.is_target_suitable { Duration::ZERO } else { PAUSE_MAX };
         }
         match self.last(now) {
             Some(last) if last.reason != MoveReason::Operator && last.age < last.pause + CALM => {
@@ -137,14 +147,18 @@ impl Moves {
         self.last_shown(now)
     }
 
-    pub(crate) fn paused_for(&self, now: Time) -> Option<Duration> {
+    /// Returns how much longer placement has to leave `leader` in place. An operator's pause
+    /// protects only the member that the operator chose.
+    pub(crate) fn paused_for(&self, now: Time, leader: Option<NodeId>) -> Option<Duration> {
         let last = self.last(now)?;
-        (last.age < last.pause).then(|| last.pause.saturating_sub(last.age))
+        let applies = last.reason != MoveReason::Operator || leader == Some(last.to);
+        (applies && last.age < last.pause).then(|| last.pause.saturating_sub(last.age))
     }
 
-    /// Whether the pause after an automatic move is still running.
-    pub(crate) fn is_settling(&self, now: Time) -> bool {
-        self.last(now)
-            .is_some_and(|last| last.reason != MoveReason::Operator && last.age < last.pause)
+    /// Whether `node` stepped aside as the slow member, and the pause is still running.
+    pub(crate) fn keeps_out(&self, now: Time, node: NodeId) -> bool {
+        self.last(now).is_some_and(|last| {
+            last.from == node && last.reason != MoveReason::Operator && last.age < last.pause
+        })
     }
 }

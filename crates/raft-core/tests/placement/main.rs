@@ -282,25 +282,43 @@ fn the_pause_is_short_again_after_ten_calm_minutes() {
     assert_eq!(pauses_in_minutes(&cluster), [1, 2, 1]);
 }
 
-/// Node 3 misses the operator's transfer, and is slow when it leads two terms later.
-#[test]
-fn an_operators_transfer_pauses_placement_for_an_hour_under_later_leaders_too() {
+/// Returns a cluster in which the operator has made the distant node 2 the leader.
+fn overruled_cluster() -> Cluster {
     let mut cluster = quiet_cluster(&[]);
-    cut_off(&mut cluster, 3);
     make_far(&mut cluster, 2);
+    cluster.run(5 * SECOND);
     cluster.transfer_for_operator(2);
     cluster.run(5 * SECOND);
-    cluster.around(3, |link| link.is_cut = false);
     assert_eq!(cluster.leader(), Some(2));
-    assert_stays(&mut cluster, 5 * MINUTE);
+    cluster
+}
+
+#[test]
+fn a_slow_leader_that_an_operator_chose_stays_for_an_hour() {
+    let mut cluster = overruled_cluster();
+    assert_stays(&mut cluster, 59 * MINUTE);
+    assert_eq!(cluster.hosts[&3].node.placement().last_move.unwrap().reason, MoveReason::Operator);
+    cluster.run(70 * SECOND);
+    assert_ne!(cluster.leader(), Some(2));
+    assert_eq!(pauses_in_minutes(&cluster), [60, 1]);
+}
+
+#[test]
+fn an_operators_pause_does_not_protect_a_later_leader() {
+    let mut cluster = overruled_cluster();
     make_near(&mut cluster, 2);
     cluster.transfer(3);
     make_far(&mut cluster, 3);
-    assert_stays(&mut cluster, 54 * MINUTE);
-    assert_eq!(cluster.hosts[&3].node.placement().last_move.unwrap().reason, MoveReason::Operator);
-    cluster.run(70 * SECOND);
-    assert_ne!(cluster.leader(), Some(3));
-    assert_eq!(pauses_in_minutes(&cluster), [60, 1]);
+    assert_moves_once(&mut cluster);
+}
+
+#[test]
+fn a_leader_that_becomes_slow_after_an_operator_chose_it_is_replaced() {
+    let mut cluster = quiet_cluster(&[]);
+    cluster.transfer_for_operator(2);
+    cluster.run(2 * SECOND);
+    make_far(&mut cluster, 2);
+    assert_moves_once(&mut cluster);
 }
 
 #[test]

@@ -221,9 +221,8 @@ impl Raft {
     /// You must call this method on the leader. During the transfer, proposals wait and reads
     /// continue. See §3.10 of the Raft thesis.
     ///
-    /// A successful transfer pauses [leader placement](crate::placement) for an hour, so that your
-    /// choice isn't undone. The pause ends early if the new leader becomes much slower than it was
-    /// when it took over.
+    /// If you choose a node that is slow, [leader placement](crate::placement) leaves it in place
+    /// for an hour. A node that was healthy when you chose it is still replaced if it slows down.
     ///
     /// # Errors
     ///

@@ -5,19 +5,27 @@ use core::cmp::Reverse;
 
 use super::Leader;
 use super::progress::Progress;
-use crate::NodeId;
 use crate::outbox::Outbox;
 use crate::placement::moves::Attempt;
 use crate::placement::{Condition, MoveReason};
 use crate::server_state::ServerState;
+use crate::{NodeId, ProgressMode};
 
 impl Leader {
     /// Starts a transfer if this leader is slow or partly connected, and a healthy voter can take
     /// over. It's called after each check.
     pub(crate) fn transfer_if_slow(&mut self, state: &mut ServerState, out: &mut Outbox) {
         let (me, checks) = (state.me.node, &state.placement.checks);
-        let is_paused = state.placement.moves.paused_for(state.now).is_some();
+        let is_paused = state.placement.moves.paused_for(state.now, Some(me)).is_some();
         if !state.config.leader_placement || is_paused || self.is_transfer_blocked(state) {
+            return;
+        }
+        // An idle leader fills its own links with a snapshot, and a move would only restart that.
+        let is_idle = checks.earlier_commit_index() == state.commit_index();
+        let is_fetching = |progress: &Progress| {
+            progress.status().mode == ProgressMode::Snapshot && progress.is_recently_active(state)
+        };
+        if is_idle && self.progress.values().any(is_fetching) {
             return;
         }
         let rivals = self.rivals(state);
@@ -40,7 +48,7 @@ impl Leader {
         let Some(to) = self.successors(state).into_iter().max_by_key(merit) else { return };
         if self.on_transfer(state, out, Some(to)).is_ok() {
             mark!("slow-leader-transferred");
-            state.start_move(reason);
+            state.start_move(reason, to);
         }
     }
 
@@ -66,12 +74,12 @@ impl Leader {
 
     /// Whether placement lets this leader hand over to the preferred node `node`.
     ///
-    /// The preferred node may look healthy only because it no longer leads, so it also has to wait
-    /// for the pause after an automatic move.
+    /// A node that stepped aside may look healthy only because it no longer leads, so it also has
+    /// to wait for the end of the pause.
     pub(super) fn may_prefer(&self, state: &ServerState, node: NodeId) -> bool {
         let placement = &state.placement;
         !state.config.leader_placement
-            || !placement.moves.is_settling(state.now)
+            || !placement.moves.keeps_out(state.now, node)
                 && placement.checks.is_suitable(state.now, node, &self.rivals(state))
     }
 
@@ -107,10 +115,27 @@ impl Leader {
 
 impl ServerState {
     /// Remembers why this leader has started a transfer, until it sees who took over.
-    pub(crate) fn start_move(&mut self, reason: MoveReason) {
-        let check = self.placement.checks.newest(self.now).cloned();
+    pub(crate) fn start_move(&mut self, reason: MoveReason, to: NodeId) {
+        let checks = &self.placement.checks;
+        let check = checks.newest(self.now).cloned();
+        let is_target_suitable = checks.is_suitable(self.now, to, &self.measuring_voters());
         let (started_at, from, term) = (self.now, self.me.node, self.term());
-        self.placement.moves.start(Attempt { reason, started_at, from, term, check });
+        self.placement.moves.start(Attempt {
+            reason,
+            started_at,
+            from,
+            to,
+            is_target_suitable,
+            term,
+            check,
+        });
+    }
+
+    /// The voters that members are compared with. A voter that doesn't measure its links, for
+    /// example because it runs an earlier version, would seem to have all of them.
+    pub(crate) fn measuring_voters(&self) -> Vec<NodeId> {
+        let voters = self.membership.voters().iter().copied();
+        voters.filter(|voter| self.placement.links.has_measurement_of(*voter)).collect()
     }
 
     /// Whether this node has just stepped aside as the slow member. Its log is the longest, so if
