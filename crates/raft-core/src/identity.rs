@@ -432,6 +432,9 @@ impl ServerState {
         is_answer: bool,
     ) -> PeerView {
         let before = self.replica.known_of(from);
+        // A report that nobody asked for says nothing about which peers respond, so the last answer
+        // of the same process still holds.
+        let answer = before.filter(|view| !is_answer && view.process() == Some(report.nonce));
         let emptiness = if !report.is_at_origin {
             Emptiness::None
         } else if is_answer || before.is_some_and(PeerView::is_proven_empty) {
@@ -456,8 +459,8 @@ impl ServerState {
                 counts_on_me: report.membership.is_voter(self.me.node),
                 lacks_quorum: report.lacks_quorum,
             },
-            answered_at: is_answer.then_some(self.now),
-            out_of_reach: report.out_of_reach.clone(),
+            answered_at: answer.map_or(is_answer.then_some(self.now), |view| view.answered_at),
+            out_of_reach: answer.map_or(&report.out_of_reach, |view| &view.out_of_reach).clone(),
             healing: report.healing,
         }
     }
