@@ -459,7 +459,11 @@ impl ServerState {
                 counts_on_me: report.membership.is_voter(self.me.node),
                 lacks_quorum: report.lacks_quorum,
             },
-            answered_at: answer.map_or(is_answer.then_some(self.now), |view| view.answered_at),
+            answered_at: if is_answer {
+                Some(self.now)
+            } else {
+                answer.and_then(|view| view.answered_at)
+            },
             out_of_reach: answer.map_or(&report.out_of_reach, |view| &view.out_of_reach).clone(),
             healing: report.healing,
         }
