@@ -277,7 +277,7 @@ mod tests {
         let plain = RaftConfig::new(1, vec![]);
         for (name, allowed, put) in SETTINGS {
             let value = match *allowed {
-                _ if *name == "healing" => "true",
+                _ if ["healing", "leader_placement"].contains(name) => "true",
                 TIME => "7s",
                 SIZE => "7 GiB",
                 COUNT => "7",
