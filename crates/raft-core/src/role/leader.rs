@@ -70,6 +70,8 @@ pub struct Leader {
     is_lease_void: bool,
     /// No automatic transfer begins before this time, which is set when a transfer fails.
     transfer_not_before: Option<Time>,
+    /// Whether this leader's own disk keeps up.
+    own_health: health::Health,
 }
 
 impl Leader {
@@ -104,6 +106,7 @@ impl Leader {
             transfer: None,
             is_lease_void: false,
             transfer_not_before: None,
+            own_health: health::Health::default(),
         };
         leader.begin_term(state, out);
         leader.heartbeat(state, out);

@@ -13,10 +13,10 @@ use crate::{Index, NodeId, Time};
 /// even if nothing waits for the disk. It can't serve a lagging follower from its log or snapshot.
 const STALL_TIMEOUTS_MAX: u32 = 10;
 
-/// What the heartbeats have shown of a follower.
+/// What the heartbeats have shown of a member.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Health {
-    /// The entry that the follower has to acknowledge next, and since when.
+    /// The entry that the member has to store next, and since when.
     owed: (Index, Time),
     is_overdue: bool,
     /// Whether the entry before was overdue, so that a crawling disk is not healthy in between.
@@ -26,28 +26,37 @@ pub(super) struct Health {
     repeat_at: Option<Time>,
 }
 
+impl Health {
+    /// Records that the member has stored the log up to `stored`, and whether it answers.
+    fn update(&mut self, state: &ServerState, stored: Index, answers: bool) {
+        let now = state.now;
+        if stored >= self.owed.0 {
+            self.owed = (state.log.last().index, now);
+            self.was_overdue = self.is_overdue;
+        }
+        self.is_overdue = now.since(self.owed.1) > state.election_timeout().1;
+        let is_healthy = answers && !self.is_overdue && !self.was_overdue;
+        self.unhealthy_since = (!is_healthy).then(|| self.unhealthy_since.unwrap_or(now));
+    }
+}
+
 impl Leader {
-    /// Updates the health of all followers at a heartbeat, and tells them of a change.
+    /// Updates the health of all members at a heartbeat, and tells the followers of a change.
     pub(super) fn check_health(&mut self, state: &mut ServerState) {
         let now = state.now;
         for progress in self.progress.values_mut() {
             let answers = progress.is_recently_active(state);
-            let (matched, health) = (progress.match_index(), &mut progress.health);
-            if matched >= health.owed.0 {
-                health.owed = (state.log.last().index, now);
-                health.was_overdue = health.is_overdue;
-            }
-            health.is_overdue = now.since(health.owed.1) > state.election_timeout().1;
-            let is_healthy = answers && !health.is_overdue && !health.was_overdue;
-            health.unhealthy_since = (!is_healthy).then(|| health.unhealthy_since.unwrap_or(now));
+            let stored = progress.match_index();
+            progress.health.update(state, stored, answers);
         }
+        self.own_health.update(state, state.log.durable(), true);
         // A new leader has heard of no follower, and gives them time to answer.
         let is_unhealthy = |node: &NodeId| {
             state.membership.is_voter(*node)
                 && self.unhealthy_for(state, *node) >= Some(state.config.election_timeout_min)
         };
         let followers = self.progress.iter().map(|(node, _)| *node).filter(is_unhealthy);
-        let leader = (state.is_disk_stalled() && state.is_voter()).then_some(state.me.node);
+        let leader = Some(state.me.node).filter(|me| state.is_voter() && self.is_stuck(state, *me));
         let unhealthy: Vec<NodeId> = followers.chain(leader).collect();
         // A lost peer must not make thousands of idle groups send reports.
         let is_news = unhealthy != state.unhealthy && state.config.idle_interval().is_none();
@@ -75,8 +84,9 @@ impl Leader {
             counts && self.unhealthy_for(state, node).is_none()
         };
         let stall_max = STALL_TIMEOUTS_MAX * state.config.election_timeout_max;
-        let is_brief =
-            state.log.oldest_write().is_some_and(|begun| state.now.since(begun) < stall_max);
+        // A disk that takes seconds for every write has been stalled since the first of them.
+        let since = state.log.oldest_write().into_iter().chain(self.own_health.unhealthy_since);
+        let is_brief = since.min().is_some_and(|since| state.now.since(since) < stall_max);
         let can_wait = is_brief
             && state.applies_without_disk()
             && state.membership.has_quorum(is_healthy_follower);
@@ -87,7 +97,7 @@ impl Leader {
     /// Whether a member still owes an entry that is overdue.
     pub(super) fn is_stuck(&self, state: &ServerState, node: NodeId) -> bool {
         if node == state.me.node {
-            return state.is_disk_stalled();
+            return state.is_disk_stalled() || self.own_health.unhealthy_since.is_some();
         }
         let progress = self.progress.get(&node);
         progress.is_some_and(|it| it.health.is_overdue && it.match_index() < it.health.owed.0)
