@@ -322,6 +322,18 @@ fn a_leader_that_becomes_slow_after_an_operator_chose_it_is_replaced() {
 }
 
 #[test]
+fn a_transfer_without_a_target_avoids_the_slow_member() {
+    for (far, near) in [(2, 3), (3, 2)] {
+        let mut cluster = quiet_cluster(&[]);
+        make_far(&mut cluster, far);
+        cluster.run(6 * SECOND);
+        let now = cluster.now;
+        let target = cluster.hosts.get_mut(&1).unwrap().node.transfer_leadership(now, None);
+        assert_eq!(target.unwrap().get(), near);
+    }
+}
+
+#[test]
 fn an_operators_transfer_that_fails_pauses_nothing() {
     let mut cluster = Cluster::new(3, 1);
     cut_off(&mut cluster, 3);

@@ -9,7 +9,7 @@ use crate::outbox::Outbox;
 use crate::placement::moves::Attempt;
 use crate::placement::{Condition, MoveReason};
 use crate::server_state::ServerState;
-use crate::{NodeId, ProgressMode};
+use crate::{NodeId, ProgressMode, Time};
 
 impl Leader {
     /// Starts a transfer if this leader is slow or partly connected, and a healthy voter can take
@@ -84,7 +84,7 @@ impl Leader {
     }
 
     /// The other rivals that are healthy.
-    fn successors(&self, state: &ServerState) -> Vec<NodeId> {
+    pub(super) fn successors(&self, state: &ServerState) -> Vec<NodeId> {
         let (rivals, checks) = (self.rivals(state), &state.placement.checks);
         let Some(newest) = checks.newest(state.now) else { return Vec::new() };
         let is_healthy = |node: &NodeId| {
@@ -118,7 +118,10 @@ impl ServerState {
     pub(crate) fn start_move(&mut self, reason: MoveReason, to: NodeId) {
         let checks = &self.placement.checks;
         let check = checks.newest(self.now).cloned();
-        let is_target_suitable = checks.is_suitable(self.now, to, &self.measuring_voters());
+        // A member that has just restarted still counts as unreachable, but it isn't slow.
+        let condition = checks.condition(to, &self.measuring_voters(), Time::ZERO);
+        let is_target_suitable =
+            check.is_none() || !matches!(condition, Condition::Slow | Condition::PartlyConnected);
         let (started_at, from, term) = (self.now, self.me.node, self.term());
         self.placement.moves.start(Attempt {
             reason,

@@ -35,7 +35,11 @@ impl Leader {
         }
         let to = match to {
             Some(to) => to,
-            None => self.best_successor(state).ok_or(TransferError::NoSuccessor)?,
+            None => {
+                let healthy = self.successors(state).into_iter();
+                let best = healthy.max_by_key(|node| self.match_index(state, *node));
+                best.or_else(|| self.best_successor(state)).ok_or(TransferError::NoSuccessor)?
+            }
         };
         if to == state.me.node {
             return Err(TransferError::AlreadyLeader);
