@@ -312,11 +312,12 @@ impl Cluster {
         if link.is_cut {
             return;
         }
-        let arrives_at = if let Body::AppendEntries(request) = &message.body
-            && message.body.is_bulk()
-            && !link.per_entry.is_zero()
-        {
-            let entries = request.slice.last().index.get() - request.slice.prev().index.get();
+        let arrives_at = if message.body.is_bulk() && !link.per_entry.is_zero() {
+            let entries = if let Body::AppendEntries(request) = &message.body {
+                request.slice.last().index.get() - request.slice.prev().index.get()
+            } else {
+                0
+            };
             let length = link.per_entry * u32::try_from(entries).unwrap();
             link.busy_until = link.busy_until.max(now).after(length);
             link.busy_until.after(link.delay)

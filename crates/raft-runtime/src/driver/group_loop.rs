@@ -517,7 +517,9 @@ impl GroupLoop {
             if offered.is_some() {
                 self.replace_damaged_snapshot();
             }
-            let is_bulk = message.body.is_bulk();
+            // A lost report or copy of an entry is sent again, and doesn't call for an election.
+            let is_bulk =
+                message.body.is_bulk() && !matches!(message.body, Body::FetchEntryResponse(_));
             let tickets =
                 if let Body::Propose(propose) = &message.body { tickets(propose) } else { vec![] };
             let is_sent = self.transport.send(Envelope { group: self.group, message }).is_ok();
