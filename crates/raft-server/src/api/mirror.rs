@@ -15,6 +15,7 @@ impl Mirror for Api {
     async fn copy(&self, request: Request<CopyRequest>) -> Result<Response<CopyResponse>, Status> {
         let (member, (caller, request)) = (&self.0, Caller::take(request));
         member.must_not_be_corrupt()?;
+        member.log.must_not_be_isolated()?;
         self.must_all_know_mirrors().await?;
         let cost = match &request.step {
             Some(Step::Part(part)) => part.offset.saturating_add(part.data.len() as u64),

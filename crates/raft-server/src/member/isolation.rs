@@ -55,7 +55,9 @@ impl Sample {
 fn activity(member: &Member, before: Sample, now: Sample) -> Activity {
     // A member that hasn't joined, or has to join again, has errors that say more.
     let is_joining = matches!(member.freshness(), Freshness::Empty | Freshness::Excluded);
-    let has_backlog = now.applied < before.committed || member.is_fetching_snapshot();
+    // A backlog that waits for a hung disk isn't being worked off.
+    let is_behind = now.applied < before.committed || member.is_fetching_snapshot();
+    let has_backlog = is_behind && !member.disk_watch.is_stalled();
     // New entries alone prove nothing, because they also reach a member that the leader can't hear.
     let is_gaining = now.applied > before.applied && member.raft.catch_up_progress().is_some();
     if is_joining || has_backlog || is_gaining {

@@ -95,7 +95,6 @@ async fn revoke(
 /// asks the leader for the result. Otherwise, the client would give up a lease that is alive. A
 /// second renewal does no harm.
 async fn renew(member: &Member, command: Bytes) -> Result<Response, Status> {
-    member.log.must_not_be_isolated()?;
     let (raft, mut was_sent) = (&member.raft, false);
     let at_leader = async {
         loop {

@@ -6,8 +6,8 @@
 //! every write will take 200 ms when n2 is restarted. Clients can't warn the operator about that,
 //! so the member has to.
 //!
-//! The member samples its log once per second. The result only goes into a warning and a metric,
-//! and never changes what the member does.
+//! The member samples its log once per second. The result goes into a warning and a metric, and a
+//! stall also fails the member's health checks.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -65,6 +65,11 @@ impl DiskWatch {
     /// Returns how the disk was slow in the last minute, if it was.
     pub(crate) fn symptom(&self) -> Option<Symptom> {
         self.0.lock().report.map(|report| report.symptom)
+    }
+
+    /// Returns whether a write is stalled at the moment.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.0.lock().stall().is_some()
     }
 }
 

@@ -55,8 +55,10 @@ impl Member {
     pub(crate) fn why_unreliable(&self) -> Option<String> {
         self.stall().or_else(|| {
             let status = self.raft.metrics().status();
-            let is_stuck = status.durable < status.last_applied
-                && self.raft.unhealthy_voters().contains(&self.raft.id());
+            // The leader also notices a disk that crawls or is full, but it names only voters.
+            let is_named = self.raft.unhealthy_voters().contains(&self.raft.id());
+            let is_stuck =
+                self.disk_watch.is_stalled() || is_named && status.durable < status.last_applied;
             is_stuck.then(|| "this member isn't storing writes in time; check its disk".to_owned())
         })
     }
