@@ -49,7 +49,10 @@ impl Leader {
             let stored = progress.match_index();
             progress.health.update(state, stored, answers);
         }
-        self.own_health.update(state, state.log.durable(), true);
+        // A disk that has no write to do owes nothing.
+        let is_writing = state.log.oldest_write().is_some();
+        let stored = if is_writing { state.log.durable() } else { state.log.last().index };
+        self.own_health.update(state, stored, true);
         // A new leader has heard of no follower, and gives them time to answer.
         let is_unhealthy = |node: &NodeId| {
             state.membership.is_voter(*node)
