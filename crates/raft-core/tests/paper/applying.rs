@@ -138,3 +138,20 @@ fn a_leader_with_a_stalled_disk_does_not_count_on_itself() {
     let refused = leader.raft.change_membership(leader.now, &remove(3), Ticket::new(2));
     assert!(matches!(refused, Err(ChangeError::QuorumLost { .. })), "{refused:?}");
 }
+
+#[test]
+fn a_leader_whose_every_write_stalls_steps_down() {
+    let mut leader = stalled_leader();
+    let write_time = 3 * Bench::config(1, 3).election_timeout_max;
+    for ticket in 2..8 {
+        run(&mut leader, &[2, 3], write_time);
+        if leader.role() != RoleName::Leader {
+            assert!(ticket > 3, "it outlasts the first stalls");
+            return;
+        }
+        leader.raft.propose(leader.now, Payload::command("x"), Ticket::new(ticket)).unwrap();
+        leader.end_writes();
+        leader.begin_writes();
+    }
+    panic!("it still leads");
+}
