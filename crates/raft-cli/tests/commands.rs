@@ -419,6 +419,7 @@ async fn a_write_goes_on_to_the_next_endpoint_if_a_member_has_no_leader() {
     assert_eq!((ended.code, &ended.stdout[..]), (0, "OK\n"), "{}", ended.stderr);
     assert_eq!(well.received(), [Received::Put(put_of("k", "v"))]);
 
+    let isolated = isolated.with_fault(Fault::Refuse(EtcdError::NoLeader.into()));
     let ended = run_at(&[&isolated.endpoint()], &["put", "k", "v"]).await;
     let end = "etcdserver: no leader (Unavailable); the write was not applied\n";
     assert!(ended.stderr.ends_with(end), "{}", ended.stderr);
