@@ -342,6 +342,7 @@ impl Cluster {
     pub fn launch(&mut self, member: usize) {
         assert!(self.supervisor.process(member).is_none(), "{} runs already", self.name(member));
         let program = self.programs[member].as_ref().or(self.settings.program.as_ref());
+        let is_default_program = program.is_none();
         let program = match program {
             Some(program) => program.as_path(),
             None => binary::raftd(),
@@ -359,7 +360,7 @@ impl Cluster {
         }
         // This isn't among the member's flags, because earlier releases would reject it.
         if !self.settings.places_leader
-            && program == binary::raftd()
+            && is_default_program
             && ["no-leader-placement", "config-file"].into_iter().all(is_unset)
         {
             command.env("ETCD_NO_LEADER_PLACEMENT", "true");
