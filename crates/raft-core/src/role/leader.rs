@@ -70,8 +70,8 @@ pub struct Leader {
     is_lease_void: bool,
     /// No automatic transfer begins before this time, which is set when a transfer fails.
     transfer_not_before: Option<Time>,
-    /// Whether this leader's own disk keeps up.
-    own_health: health::Health,
+    /// Whether this leader's own disk keeps up. It's boxed to keep followers' roles small.
+    own_health: Box<health::Health>,
 }
 
 impl Leader {
@@ -106,7 +106,7 @@ impl Leader {
             transfer: None,
             is_lease_void: false,
             transfer_not_before: None,
-            own_health: health::Health::default(),
+            own_health: Box::default(),
         };
         leader.begin_term(state, out);
         leader.heartbeat(state, out);

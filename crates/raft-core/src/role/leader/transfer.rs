@@ -33,14 +33,12 @@ impl Leader {
         if let Some(transfer) = &self.transfer {
             return Err(TransferError::InProgress { to: transfer.to });
         }
-        let to = match to {
-            Some(to) => to,
-            None => {
-                let healthy = self.successors(state).into_iter();
-                let best = healthy.max_by_key(|node| self.match_index(state, *node));
-                best.or_else(|| self.best_successor(state)).ok_or(TransferError::NoSuccessor)?
-            }
+        let healthiest = || {
+            let healthy = self.successors(state).into_iter();
+            healthy.max_by_key(|node| self.match_index(state, *node))
         };
+        let to = to.or_else(healthiest).or_else(|| self.best_successor(state));
+        let to = to.ok_or(TransferError::NoSuccessor)?;
         if to == state.me.node {
             return Err(TransferError::AlreadyLeader);
         }
