@@ -87,6 +87,12 @@ async fn run(host: &GroupHost, addresses: &[String], line: &str) -> Result<Strin
         "read" => {
             return Ok(format!("{:?}", shard().await.read(Linearizable, Shard::clone).await?));
         }
+        "gone" => {
+            let mut looks = tokio::time::interval(Duration::from_millis(10));
+            while host.list().iter().any(|replica| replica.id == group) {
+                looks.tick().await;
+            }
+        }
         "voters" => {
             let placements = host.placements().await;
             let members = &placements.get(&group).ok_or("it is unknown")?.membership;

@@ -135,6 +135,9 @@ impl Run {
         self.shards.insert(shard + 50, (shard + 100, 0));
         self.ask(director, &format!("drain 2 {}", words(&[director, other, 3, 4])));
         self.check();
+        // A drained node deletes its replica a moment later. After an earlier restore, it would
+        // keep the replica, and the rebalance would wait for someone to discard it.
+        self.ask(2, &format!("gone {shard}"));
 
         let (at, voters) = (self.voter(shard, is_new), self.voters(shard));
         self.ask(at, &format!("restore {shard} {}", words(&voters)));
