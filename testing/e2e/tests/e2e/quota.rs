@@ -121,7 +121,13 @@ async fn a_write_that_does_not_fit_the_quota_is_refused() {
     refused(client.txn(pb::TxnRequest { failure, ..Default::default() }).await, EtcdError::NoSpace);
     let value = "v".repeat(100 << 10);
     let written = futures_util::future::join_all((0..20).map(|_| client.write("k", &value))).await;
-    assert_eq!(written.iter().flatten().count(), 2);
+    let mut count = written.iter().flatten().count();
+    assert!((1..=2).contains(&count), "{count} concurrent writes were accepted");
+    // A write that is applied but not yet answered counts twice, which may have left room.
+    while count <= 2 && client.write("k", &value).await.is_ok() {
+        count += 1;
+    }
+    assert_eq!(count, 2);
 }
 
 /// Members with the same data have the same hash, for every available revision.
