@@ -1,0 +1,1 @@
+//! Runs a replicated state machine as a production service.
