@@ -1,10 +1,13 @@
 //! `Settings`: loads a configuration from files and environment variables.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 use std::{env, fs, io};
 
+use bytes::Bytes;
 use raft_core::{ClockBound, ClusterId, ConfigError, Founding, RaftConfig};
 
 /// Loads a [`RaftConfig`] from files, strings, and environment variables.
@@ -15,6 +18,10 @@ use raft_core::{ClockBound, ClusterId, ConfigError, Founding, RaftConfig};
 ///
 /// Settings are named after the fields of [`RaftConfig`] and of its `limits`. The fields of
 /// `snapshots` take the prefix `snapshot_`, as in `snapshot_entries`.
+///
+/// `members` lists the initial members of the group. A node whose `id` isn't in that list
+/// [joins](RaftConfig::join_at) the group instead of bootstrapping it, and so does a node with
+/// `join = true`. Set `address` to give such a node its own address.
 ///
 /// # Examples
 ///
@@ -42,6 +49,8 @@ use raft_core::{ClockBound, ClusterId, ConfigError, Founding, RaftConfig};
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     given: Vec<Setting>,
+    /// The environment variables that have the prefix but don't name a setting.
+    ignored: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -92,17 +101,29 @@ impl Settings {
     ///
     /// After the prefix comes the setting's name in uppercase. For example, with the prefix
     /// `STOCK_`, the variable `STOCK_HEARTBEAT_INTERVAL` sets `heartbeat_interval`.
+    ///
+    /// A variable that doesn't name a setting is ignored, and [`config`](Self::config) logs a
+    /// warning about it. Other software may use the same prefix. For example, Kubernetes sets
+    /// `STOCK_SERVICE_HOST` in every pod once you create a service named `stock`.
     #[must_use]
-    pub fn variables(mut self, prefix: &str) -> Self {
-        for (variable, value) in env::vars_os() {
-            if let Some(variable) = variable.to_str()
-                && let Some(name) = variable.strip_prefix(prefix)
-            {
-                self.given.push(Setting {
-                    origin: variable.to_owned(),
-                    name: name.to_ascii_lowercase(),
-                    value: value.to_string_lossy().into_owned(),
-                });
+    pub fn variables(self, prefix: &str) -> Self {
+        self.variables_from(prefix, env::vars_os())
+    }
+
+    fn variables_from(
+        mut self,
+        prefix: &str,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Self {
+        for (variable, value) in environment {
+            let Some(variable) = variable.to_str() else { continue };
+            let Some(name) = variable.strip_prefix(prefix) else { continue };
+            let (origin, name) = (variable.to_owned(), name.to_ascii_lowercase());
+            if SETTINGS.iter().any(|(known, ..)| *known == name) {
+                let value = value.to_string_lossy().into_owned();
+                self.given.push(Setting { origin, name, value });
+            } else {
+                self.ignored.push(origin);
             }
         }
         self
@@ -112,13 +133,15 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError::Violations`] with a message for every unknown setting and invalid
-    /// value. If all values parse, the error lists the problems that [`RaftConfig::validate`] finds
-    /// instead. Each message names the setting, its value, and what is allowed.
+    /// Returns [`ConfigError::Violations`] with a message for every invalid value, and for every
+    /// unknown setting in a file or a text. If all values parse, the error lists the problems that
+    /// [`RaftConfig::validate`] finds instead. Each message names the setting, its value, and what
+    /// is allowed.
     pub fn config(self) -> Result<RaftConfig, ConfigError> {
-        let ids = self.given.iter().filter(|setting| setting.name == "id");
-        let id = ids.filter_map(|setting| setting.value.parse().ok()).next_back();
-        let mut config = RaftConfig::new(id.unwrap_or(0), Vec::new());
+        for variable in &self.ignored {
+            tracing::warn!("unknown environment variable {} is ignored", variable.escape_debug());
+        }
+        let mut config = self.node();
         let mut violations = Vec::new();
         for Setting { origin, name, value } in self.given {
             let Some((_, allowed, put)) = SETTINGS.iter().find(|(known, ..)| *known == name) else {
@@ -137,6 +160,27 @@ impl Settings {
         }
         config.validate()?;
         Ok(config)
+    }
+
+    /// Returns the default configuration for the node that `id`, `members`, `address`, and `join`
+    /// describe together. The caller reports their invalid values.
+    fn node(&self) -> RaftConfig {
+        let id = self.last("id", read::<u64>).unwrap_or(0);
+        let mut members = self.last("members", members).unwrap_or([(id, Bytes::new())].into());
+        let joins = self.last("join", read::<bool>) == Some(true) || !members.contains_key(&id);
+        let own = self.last("address", address).or_else(|| members.get(&id).cloned());
+        let own = own.unwrap_or_default();
+        if joins {
+            return RaftConfig::join_at(id, own);
+        }
+        members.insert(id, own);
+        RaftConfig::new(id, Vec::new()).with_addresses(members)
+    }
+
+    /// Returns the last valid value of a setting.
+    fn last<T>(&self, name: &str, parse: fn(&str) -> Option<T>) -> Option<T> {
+        let named = self.given.iter().rev().filter(|setting| setting.name == name);
+        named.map(|setting| setting.value.as_str()).find_map(parse)
     }
 }
 
@@ -163,11 +207,15 @@ macro_rules! setting {
     };
 }
 
-/// Every setting: name, allowed values, and the function that stores it.
+/// Every setting: name, allowed values, and the function that stores it. The first four functions
+/// only check the value, because `Settings::node` has already used it.
 #[rustfmt::skip]
 const SETTINGS: &[(&str, &str, Put)] = &[
     ("id", "this node's ID as a number", |_, value| value.parse::<u64>().ok().map(drop)),
-    ("members", "node IDs with addresses, such as 1=10.0.0.1:7000, 2=10.0.0.2:7000", members),
+    ("members", "node IDs with addresses, such as 1=10.0.0.1:7000, 2=10.0.0.2:7000",
+        |_, value| members(value).map(drop)),
+    ("address", "a host and a port, such as 10.0.0.4:7000", |_, value| address(value).map(drop)),
+    ("join", SWITCH, |_, value| read::<bool>(value).map(drop)),
     setting!("cluster", COUNT, |value| read(value).map(ClusterId::new) => cluster),
     setting!("founding", "unanimous or majority", founding => Some(founding)),
     ("healing", SWITCH, healing),
@@ -218,14 +266,18 @@ fn voters_max(config: &mut RaftConfig, value: &str) -> Option<()> {
     Some(())
 }
 
-fn members(config: &mut RaftConfig, value: &str) -> Option<()> {
+fn members(value: &str) -> Option<BTreeMap<u64, Bytes>> {
     let member = |member: &str| {
         let (id, address) = member.split_once('=')?;
-        Some((read::<u64>(id)?, address.trim().to_owned()))
+        Some((read::<u64>(id)?, Bytes::from(address.trim().to_owned())))
     };
-    let members = value.split(',').map(member).collect::<Option<Vec<_>>>()?;
-    *config = config.clone().with_addresses(members);
-    Some(())
+    value.split(',').map(member).collect()
+}
+
+fn address(value: &str) -> Option<Bytes> {
+    let (_host, port) = value.rsplit_once(':')?;
+    read::<u16>(port)?;
+    Some(value.trim().to_owned().into())
 }
 
 fn read<T: FromStr>(value: &str) -> Option<T> {
@@ -288,11 +340,41 @@ mod tests {
             let mut config = plain.clone();
             assert_eq!(put(&mut config, value), Some(()), "{name} = {value}");
             let is_changed = format!("{config:?}") != format!("{plain:?}");
-            assert!(is_changed || *name == "id", "{name} = {value} changes nothing");
+            let describes_node = ["id", "members", "address", "join"].contains(name);
+            assert!(is_changed || describes_node, "{name} = {value} changes nothing");
             for nonsense in ["", "?", "7 parsecs", "-1"] {
                 assert_eq!(put(&mut config, nonsense), None, "{name} = {nonsense}");
             }
         }
+    }
+
+    #[test]
+    fn variables_that_name_no_setting_are_ignored() {
+        let with_id = |id: &str| {
+            let environment = [("STOCK_SERVICE_HOST", "10.0.0.9"), ("STOCK_ID", id), ("ID", "9")];
+            let environment = environment.map(|(name, value)| (name.into(), value.into()));
+            Settings::new().variables_from("STOCK_", environment)
+        };
+        assert_eq!(with_id("2").ignored, ["STOCK_SERVICE_HOST"]);
+        assert_eq!(with_id("2").config().unwrap().node_id().get(), 2);
+        let invalid = with_id("two").config().unwrap_err().to_string();
+        assert!(invalid.starts_with("STOCK_ID: invalid id"), "{invalid}");
+    }
+
+    #[test]
+    fn a_node_joins_if_it_is_not_an_initial_member_or_is_told_to() {
+        let check = |text: &str, initial_members: usize, address: Option<&str>| {
+            let shared = Settings::new().text("a.conf", "members = 1=a:1, 2=b:2\ncluster = 7");
+            let config = shared.text("b.conf", text).config().unwrap();
+            assert_eq!(config.initial_members().len(), initial_members, "{text}");
+            assert_eq!(config.address(), address, "{text}");
+            assert_eq!(config.cluster, ClusterId::new(7), "{text}");
+        };
+        check("id = 2", 2, Some("b:2"));
+        check("id = 2\naddress = c:3", 2, Some("c:3"));
+        check("id = 2\njoin = true", 0, Some("b:2"));
+        check("id = 4\naddress = d:4", 0, Some("d:4"));
+        check("id = 4\njoin = false", 0, None);
     }
 
     /// All errors are reported together, each with its origin; rules are checked if all values are
