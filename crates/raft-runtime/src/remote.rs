@@ -55,6 +55,7 @@ mod connection;
 pub(crate) mod fuzz;
 mod group;
 mod listener;
+mod open_files;
 mod route;
 mod serve;
 mod service;
@@ -67,6 +68,7 @@ use tokio::runtime::{Builder, Runtime};
 pub use self::client::{Client, ConnectError};
 pub use self::group::{Remote, RemoteDatabase, RemoteState};
 pub use self::listener::{Action, Caller, Listener};
+pub use self::open_files::{ConnectionPermit, TooManyConnections, connections_for_clients};
 pub use self::service::{DatabaseQueries, Queries, Served};
 
 const THREADS_MAX: usize = 8;

@@ -15,6 +15,7 @@ use crate::error::{StartError, with_causes};
 use crate::handle::raft::Raft;
 use crate::host::group_host::GroupHost;
 use crate::remote::announce::announce;
+use crate::remote::open_files::ConnectionPermit;
 use crate::remote::serve::{BYTES_MAX, STATES_MAX, Server};
 use crate::remote::service::{DatabaseQueries, Kind, Queries, Service, kind};
 use crate::remote::wire::{HEAD_BYTES_MAX, Welcome};
@@ -95,6 +96,9 @@ impl Listener {
 
     /// Sets the maximum number of client connections. Additional connections are closed
     /// immediately. The default is 1,024.
+    ///
+    /// Whatever you set here, the listeners of a process leave enough file descriptors for the log.
+    /// See [`connections_for_clients`](super::connections_for_clients).
     pub fn with_connections_max(self, connections_max: usize) -> Self {
         Self { connections_max, ..self }
     }
@@ -312,6 +316,13 @@ async fn accept(server: &Arc<Server>, mut port: Port, connections_max: usize) {
             ));
             continue;
         }
+        let permit = match ConnectionPermit::take() {
+            Ok(permit) => permit,
+            Err(error) => {
+                guard.warn(format_args!("rejected client {from}: {error}"));
+                continue;
+            }
+        };
         let server = Arc::clone(server);
         connections.spawn(async move {
             let connected = async {
@@ -319,6 +330,7 @@ async fn accept(server: &Arc<Server>, mut port: Port, connections_max: usize) {
                 server.serve(link, Caller { name, address: from }).await
             };
             let Err::<std::convert::Infallible, std::io::Error>(error) = connected.await;
+            drop(permit);
             if error.kind() == std::io::ErrorKind::InvalidData {
                 guard.warn(format_args!("rejected client {from}: {error}"));
             } else {

@@ -14,6 +14,7 @@ mod storage;
 use std::future::Future;
 use std::sync::Arc;
 
+use raft_runtime::remote::connections_for_clients;
 use raft_runtime::start::OtherData;
 use raft_runtime::{
     Disk as _, FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember, NodeId,
@@ -487,20 +488,6 @@ pub(super) fn raise_limit() -> u64 {
     current.unwrap_or(u64::MAX)
 }
 
-/// Connections that clients may have with this limit of open files.
-fn connections_for_clients(limit: u64) -> usize {
-    let left = limit.saturating_sub(RESERVED).max(limit / 2);
-    usize::try_from(left).unwrap_or(usize::MAX).min(CONNECTIONS_MAX)
-}
-
-/// File descriptors that are reserved for the log, snapshots and peers: a log that cannot open its
-/// next file stops the member. Refused clients and handshakes of peers can need 160 of them.
-const RESERVED: u64 = 512;
-
-/// The limit of connections if the system has none. This many idle connections take about ten
-/// gigabytes.
-const CONNECTIONS_MAX: usize = 1 << 18;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -513,13 +500,5 @@ mod tests {
             raft_config(&config, MemberIdentity::of_flags(&config)).may_have_grown
         };
         assert_eq!(["localhost", "10.0.0.1"].map(waits), [false, true]);
-    }
-
-    /// Clients leave 512 descriptors to the member, or half of them where there are few.
-    #[test]
-    fn the_member_keeps_some_for_itself() {
-        for (limit, expected) in [(1024, 512), (20_000, 19_488), (200, 100), (u64::MAX, 1 << 18)] {
-            assert_eq!(connections_for_clients(limit), expected, "{limit}");
-        }
     }
 }
