@@ -3,7 +3,10 @@
 use std::fmt;
 use std::io;
 
-use crate::header::VERSION;
+use raft_core::SnapshotError;
+use raft_core::codec::CodecError;
+
+use crate::header::{PREAMBLE_BYTES, VERSION};
 
 /// An error from reading a backup file.
 #[derive(Debug)]
@@ -33,11 +36,27 @@ pub enum Fault {
         /// What's wrong, including the expected and actual values where they're known.
         what: String,
     },
+    /// The file is the backup of a [service](crate::service), but one of `raftd` was expected.
+    OfService,
+    /// The file is a backup of `raftd`, but one of a [service](crate::service) was expected.
+    OfRaftd,
 }
 
 impl Fault {
     pub(crate) fn damaged(at: u64, what: impl Into<String>) -> Self {
         Self::Damaged { at, what: what.into() }
+    }
+
+    pub(crate) fn in_header(error: CodecError) -> Self {
+        Self::damaged(PREAMBLE_BYTES as u64, format!("header: {error}"))
+    }
+
+    pub(crate) fn into_snapshot_error(self) -> SnapshotError {
+        if let Self::Io { error, .. } = &self {
+            SnapshotError::Io(format!("{self}: {error}"))
+        } else {
+            SnapshotError::Malformed(self.to_string())
+        }
     }
 }
 
@@ -53,6 +72,10 @@ impl fmt::Display for Fault {
                 write!(f, "a backup with unsupported version {found}: expected {VERSION}")
             }
             Self::Damaged { at, what } => write!(f, "corrupted at byte {at}: {what}"),
+            Self::OfService => f.write_str(
+                "a backup of a service, not of raftd; use that service's own restore command",
+            ),
+            Self::OfRaftd => f.write_str("a backup of raftd, not of a service; use raftd restore"),
         }
     }
 }
@@ -61,7 +84,11 @@ impl std::error::Error for Fault {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Self::Io { error, .. } => Some(error),
-            Self::Foreign { .. } | Self::Version { .. } | Self::Damaged { .. } => None,
+            Self::Foreign { .. }
+            | Self::Version { .. }
+            | Self::Damaged { .. }
+            | Self::OfService
+            | Self::OfRaftd => None,
         }
     }
 }

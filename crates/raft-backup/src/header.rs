@@ -23,7 +23,7 @@ pub(crate) const CHECKSUM_BYTES: u64 = 4;
 
 /// The data before the hash is padded to a multiple of this, because etcd's clients accept a stream
 /// as complete if its length modulo 512 is 32, the size of the hash.
-const BLOCK_BYTES: u64 = 512;
+pub(crate) const BLOCK_BYTES: u64 = 512;
 
 /// The largest header: a thousand members with long names.
 pub(crate) const FIELDS_BYTES_MAX: u32 = 1 << 20;
@@ -103,15 +103,7 @@ impl Header {
                 }
             }
         }
-        let mut out = Vec::with_capacity(PREAMBLE_BYTES + fields.len() + 4);
-        out.put_slice(MAGIC);
-        out.put_u16_le(VERSION);
-        out.put_u16_le(0);
-        out.put_u32_le(u32::try_from(fields.len()).expect("names and URLs are short"));
-        out.put_slice(&fields);
-        let checksum = Checksum::of(&out);
-        out.put_u32_le(checksum.get());
-        out
+        framed(*MAGIC, &fields)
     }
 
     /// Decodes the bytes between the preamble and the checksum, both of which the caller verifies.
@@ -151,12 +143,25 @@ impl Member {
 /// The minimum size of a member: one without a name and without URLs.
 const MEMBER_BYTES_MIN: usize = 8 + 1 + 1 + 1 + 1;
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+/// Puts the preamble before the fields of a header, and the checksum after them.
+pub(crate) fn framed(magic: [u8; 8], fields: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(PREAMBLE_BYTES + fields.len() + 4);
+    out.put_slice(&magic);
+    out.put_u16_le(VERSION);
+    out.put_u16_le(0);
+    out.put_u32_le(u32::try_from(fields.len()).expect("the fields of a header are short"));
+    out.put_slice(fields);
+    let checksum = Checksum::of(&out);
+    out.put_u32_le(checksum.get());
+    out
+}
+
+pub(crate) fn put_text(out: &mut Vec<u8>, text: &str) {
     put_varint(out, text.len() as u64);
     out.put_slice(text.as_bytes());
 }
 
-fn take_text(reader: &mut Reader, field: &'static str) -> Result<String, CodecError> {
+pub(crate) fn take_text(reader: &mut Reader, field: &'static str) -> Result<String, CodecError> {
     let bytes = reader.bytes(field)?;
     let invalid = |at: usize| CodecError::Invalid(field, bytes[at].into());
     match str::from_utf8(&bytes) {

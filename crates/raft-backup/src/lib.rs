@@ -1,7 +1,8 @@
 //! Reads and writes `raftd`'s own backup format: a single file with a cluster's state as of one log
 //! entry.
 //!
-//! Use [`Encoder`] to write a backup, [`Backup`] to read one, and [`verify`] to check one.
+//! Use [`Encoder`] to write a backup, [`Backup`] to read one, and [`verify`] to check one. The
+//! [`service`] module has the format for the backups of other applications.
 //!
 //! ```
 //! use bytes::Bytes;
@@ -57,6 +58,7 @@ mod encode;
 mod fault;
 mod header;
 mod read;
+pub mod service;
 
 pub use self::encode::Encoder;
 pub use self::fault::Fault;

@@ -13,8 +13,9 @@ use sha2::{Digest, Sha256};
 
 use crate::fault::Fault;
 use crate::header::{
-    CHECKSUM_BYTES, CHUNK_BYTES, FIELDS_BYTES_MAX, Header, MAGIC, PREAMBLE_BYTES, VERSION,
+    CHECKSUM_BYTES, CHUNK_BYTES, FIELDS_BYTES_MAX, Header, MAGIC, PREAMBLE_BYTES, VERSION, framed,
 };
+use crate::service;
 
 /// The SHA-256 hash of a backup, stored at its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,37 +63,13 @@ impl<R: Read> Backup<R> {
     /// Returns a [`Fault`] if the input is unreadable, corrupted, in an unsupported format version,
     /// or not a backup.
     pub fn open(input: R) -> Result<Self, Fault> {
-        let mut input = Input { inner: input, at: 0, hasher: Sha256::new() };
-        let mut bytes = input.up_to(PREAMBLE_BYTES)?;
-        let begins = bytes.len().min(MAGIC.len());
-        if bytes[..begins] != MAGIC[..begins] {
-            bytes.extend(input.up_to(BBOLT_MAGIC_AT + BBOLT_MAGIC.len() - PREAMBLE_BYTES)?);
-            let is_of_etcd = bytes.get(BBOLT_MAGIC_AT..) == Some(&BBOLT_MAGIC);
-            return Err(Fault::Foreign { is_of_etcd });
-        }
-        if bytes.len() < PREAMBLE_BYTES {
-            return Err(input.ends());
-        }
-        let version = u16::from_le_bytes([bytes[8], bytes[9]]);
-        if version != VERSION {
-            return Err(input.other_version(version, &bytes));
-        }
-        let len = u32::from_le_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]);
-        if len > FIELDS_BYTES_MAX {
-            let what = format!("the header is {len} bytes, but the limit is {FIELDS_BYTES_MAX}");
-            return Err(Fault::damaged(12, what));
-        }
-        let rest = input.exactly(u64::from(len) + CHECKSUM_BYTES)?;
-        let (fields, sum) = rest.split_at(len as usize);
-        bytes.extend_from_slice(fields);
-        check(0, "the header", &bytes, sum)?;
-        let bytes = Bytes::from(bytes);
-        let header = Header::decode(bytes.slice(PREAMBLE_BYTES..))
-            .map_err(|error| Fault::damaged(PREAMBLE_BYTES as u64, format!("header: {error}")))?;
+        let mut input = Input::new(input);
+        let fields = input.header_fields(*MAGIC)?;
+        let header = Header::decode(fields.clone()).map_err(Fault::in_header)?;
         // Only the canonical encoding is accepted, because the layout of the file is computed from
         // the header.
-        if header.encode().strip_suffix(sum) != Some(&bytes[..]) {
-            return Err(Fault::damaged(0, "header in a non-canonical encoding"));
+        if header.encode() != framed(*MAGIC, &fields) {
+            return Err(Fault::damaged(0, NON_CANONICAL));
         }
         let state_left = header.state_bytes;
         Ok(Self { input, header, state_left, hash: None })
@@ -133,34 +110,13 @@ impl<R: Read> Backup<R> {
 
     /// Verifies the padding, the hash and the end of the file after the last chunk.
     fn finish(&mut self) -> Result<Hash, Fault> {
-        let at = self.input.at;
-        let zeros = self.input.exactly(self.header.body_bytes() - at)?;
-        let found = Hash(self.input.hasher.clone().finalize().into());
-        let stored = self.input.exactly(HASH_BYTES as u64)?;
-        if stored != found.0 {
-            let at = self.header.body_bytes();
-            let what = format!("invalid SHA-256, expected {found}");
-            return Err(Fault::damaged(at, what));
-        }
-        if let Some(place) = zeros.iter().position(|byte| *byte != 0) {
-            let what = "padding is not zero";
-            return Err(Fault::damaged(at + place as u64, what));
-        }
-        if !self.input.up_to(1)?.is_empty() {
-            return Err(Fault::damaged(self.header.file_bytes(), "unexpected data after the end"));
-        }
-        Ok(found)
+        self.input.finish(self.header.body_bytes())
     }
 }
 
 impl<R: Read + Send> SnapshotSource for Backup<R> {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        self.next_chunk().map_err(|fault| match &fault {
-            Fault::Io { error, .. } => SnapshotError::Io(format!("{fault}: {error}")),
-            Fault::Foreign { .. } | Fault::Version { .. } | Fault::Damaged { .. } => {
-                SnapshotError::Malformed(fault.to_string())
-            }
-        })
+        self.next_chunk().map_err(Fault::into_snapshot_error)
     }
 }
 
@@ -171,13 +127,72 @@ impl<R> std::fmt::Debug for Backup<R> {
 }
 
 /// The file, how much of it was read, and the hash of that.
-struct Input<R> {
+pub(crate) struct Input<R> {
     inner: R,
-    at: u64,
+    pub(crate) at: u64,
     hasher: Sha256,
 }
 
 impl<R: Read> Input<R> {
+    pub(crate) fn new(inner: R) -> Self {
+        Self { inner, at: 0, hasher: Sha256::new() }
+    }
+
+    /// Reads and verifies the header of a file that starts with `magic`, and returns its fields.
+    pub(crate) fn header_fields(&mut self, magic: [u8; 8]) -> Result<Bytes, Fault> {
+        let mut bytes = self.up_to(PREAMBLE_BYTES)?;
+        let begins = bytes.len().min(magic.len());
+        if bytes[..begins] != magic[..begins] {
+            if bytes.starts_with(MAGIC) {
+                return Err(Fault::OfRaftd);
+            } else if bytes.starts_with(service::MAGIC) {
+                return Err(Fault::OfService);
+            }
+            bytes.extend(self.up_to(BBOLT_MAGIC_AT + BBOLT_MAGIC.len() - PREAMBLE_BYTES)?);
+            let is_of_etcd = bytes.get(BBOLT_MAGIC_AT..) == Some(&BBOLT_MAGIC);
+            return Err(Fault::Foreign { is_of_etcd });
+        }
+        if bytes.len() < PREAMBLE_BYTES {
+            return Err(self.ends());
+        }
+        let version = u16::from_le_bytes([bytes[8], bytes[9]]);
+        if version != VERSION {
+            return Err(self.other_version(version, &bytes));
+        }
+        let len = u32::from_le_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]);
+        if len > FIELDS_BYTES_MAX {
+            let what = format!("the header is {len} bytes, but the limit is {FIELDS_BYTES_MAX}");
+            return Err(Fault::damaged(12, what));
+        }
+        let rest = self.exactly(u64::from(len) + CHECKSUM_BYTES)?;
+        let (fields, sum) = rest.split_at(len as usize);
+        bytes.extend_from_slice(fields);
+        check(0, "the header", &bytes, sum)?;
+        if bytes[10..12] != [0, 0] {
+            return Err(Fault::damaged(0, NON_CANONICAL));
+        }
+        Ok(Bytes::from(bytes).slice(PREAMBLE_BYTES..))
+    }
+
+    /// Verifies the padding up to the offset `hash_at`, the hash, and the end of the file.
+    pub(crate) fn finish(&mut self, hash_at: u64) -> Result<Hash, Fault> {
+        let at = self.at;
+        let zeros = self.exactly(hash_at - at)?;
+        let found = Hash(self.hasher.clone().finalize().into());
+        let stored = self.exactly(HASH_BYTES as u64)?;
+        if stored != found.0 {
+            return Err(Fault::damaged(hash_at, format!("invalid SHA-256, expected {found}")));
+        }
+        if let Some(place) = zeros.iter().position(|byte| *byte != 0) {
+            return Err(Fault::damaged(at + place as u64, "padding is not zero"));
+        }
+        let end = self.at;
+        if !self.up_to(1)?.is_empty() {
+            return Err(Fault::damaged(end, "unexpected data after the end"));
+        }
+        Ok(found)
+    }
+
     /// Reads `len` bytes, or fewer at the end of the file.
     fn up_to(&mut self, len: usize) -> Result<Vec<u8>, Fault> {
         let mut bytes = vec![0; len];
@@ -196,7 +211,7 @@ impl<R: Read> Input<R> {
         Ok(bytes)
     }
 
-    fn exactly(&mut self, len: u64) -> Result<Vec<u8>, Fault> {
+    pub(crate) fn exactly(&mut self, len: u64) -> Result<Vec<u8>, Fault> {
         let len = usize::try_from(len).expect("headers and chunks are small");
         let bytes = self.up_to(len)?;
         if bytes.len() < len { Err(self.ends()) } else { Ok(bytes) }
@@ -230,7 +245,7 @@ impl<R: Read> Input<R> {
     }
 }
 
-fn check(at: u64, what: &str, bytes: &[u8], sum: &[u8]) -> Result<(), Fault> {
+pub(crate) fn check(at: u64, what: &str, bytes: &[u8], sum: &[u8]) -> Result<(), Fault> {
     let stored = sum.first_chunk().map_or(0, |sum| u32::from_le_bytes(*sum));
     let found = Checksum::of(bytes).get();
     if stored == found {
@@ -239,6 +254,8 @@ fn check(at: u64, what: &str, bytes: &[u8], sum: &[u8]) -> Result<(), Fault> {
     let text = format!("{what} has checksum {found:08x}, expected {stored:08x}");
     Err(Fault::damaged(at, text))
 }
+
+const NON_CANONICAL: &str = "header in a non-canonical encoding";
 
 /// Where a page of meta data of bbolt, the database of etcd, has its magic number.
 const BBOLT_MAGIC_AT: usize = 16;

@@ -1,10 +1,10 @@
-//! Reads the summary of a backup file, in raftd's format or as a database of etcd.
+//! Reads the summary of a backup file, which is raftd's, a service's, or a database of etcd.
 
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
-use raft_backup::{Backup, Fault, HASH_BYTES, Hash, Header, Member, verify};
+use raft_backup::{Backup, Fault, HASH_BYTES, Hash, Header, Member, service, verify};
 use raft_core::{ClusterId, EntryId, Index, Term};
 use raft_etcd::{Contents, Database, DatabaseError, bucket, check_path, status, verify_hash};
 use serde_json::Value;
@@ -19,6 +19,16 @@ pub(crate) struct BackupSummary {
     pub(crate) short_hash: u32,
     /// The length of the file. For a database it excludes the hash, as in etcdutl.
     pub(crate) bytes: u64,
+    /// The application that wrote the file, if it's the backup of a service. Such a backup has no
+    /// keys, and its log index stands in for the revision.
+    pub(crate) application: Option<Application>,
+}
+
+/// The name and version of a service.
+#[derive(Debug)]
+pub(crate) struct Application {
+    pub(crate) name: String,
+    pub(crate) version: u32,
 }
 
 /// Why a file cannot be used as a backup.
@@ -71,6 +81,7 @@ pub(crate) fn read_whole(path: &Path) -> Result<BackupSummary, Unusable> {
             let hash = verify_hash(open(path)?)?;
             Ok(BackupSummary { hash: Some(Hash(hash)), ..read_database(database)? })
         }
+        Err(Fault::OfService) => read_service(path),
         Err(fault) => {
             // raftd's format can be verified from a pipe, so the path is checked only if it is a
             // directory.
@@ -98,6 +109,7 @@ pub(crate) fn inspect(path: &Path) -> Result<BackupSummary, Unusable> {
             };
             return Ok(BackupSummary { hash, ..read_database(database)? });
         }
+        Err(Fault::OfService) => return read_service(path),
         Err(fault) => return Err(fault.into()),
     };
     let unread = |error| Fault::Io { at: 0, error };
@@ -113,6 +125,28 @@ pub(crate) fn inspect(path: &Path) -> Result<BackupSummary, Unusable> {
     Ok(BackupSummary::from_raftd(header, hash))
 }
 
+/// Reads the backup of a service. Its size and hash are known only at the end.
+fn read_service(path: &Path) -> Result<BackupSummary, Unusable> {
+    // The file is opened for the second time, which a pipe doesn't allow.
+    check_path(path)?;
+    let mut reader = service::Reader::open(open(path)?)?;
+    let totals = reader.finish()?;
+    let own = reader.header();
+    let header = Header {
+        cluster: own.cluster,
+        applied: own.applied,
+        revision: own.applied.index.get(),
+        keys: 0,
+        state_bytes: totals.state_bytes,
+        server_version: String::new(),
+        members: Vec::new(),
+    };
+    let application =
+        Some(Application { name: own.application.clone(), version: own.application_version });
+    let summary = BackupSummary::from_raftd(header, totals.hash);
+    Ok(BackupSummary { bytes: totals.file_bytes, application, ..summary })
+}
+
 fn open(path: &Path) -> Result<File, Fault> {
     File::open(path).map_err(|error| Fault::Io { at: 0, error })
 }
@@ -121,7 +155,7 @@ impl BackupSummary {
     fn from_raftd(header: Header, hash: Hash) -> Self {
         let [a, b, c, d, ..] = hash.0;
         let (short_hash, bytes) = (u32::from_be_bytes([a, b, c, d]), header.file_bytes());
-        Self { header, hash: Some(hash), short_hash, bytes }
+        Self { header, hash: Some(hash), short_hash, bytes, application: None }
     }
 }
 
@@ -144,7 +178,13 @@ fn read_database(mut database: Database<File>) -> Result<BackupSummary, Unusable
         server_version: contents.raftd_version,
         members,
     };
-    Ok(BackupSummary { header, hash: None, short_hash: status.hash, bytes: status.bytes })
+    Ok(BackupSummary {
+        header,
+        hash: None,
+        short_hash: status.hash,
+        bytes: status.bytes,
+        application: None,
+    })
 }
 
 /// Decodes a member from the JSON that etcd stores.

@@ -2,6 +2,7 @@
 
 pub(crate) mod change_codec;
 pub(crate) mod events;
+pub(crate) mod freeze;
 pub(crate) mod membership;
 pub(crate) mod propose;
 mod propose_all;

@@ -73,8 +73,8 @@
 //! `docs/library`. The `examples` directory contains complete applications.
 //!
 //! This page lists the items that most applications need, and the modules group the rest by
-//! subject. Except for the items in [`database`], [`feed`], [`port`], and [`remote`], you can also
-//! import them from the crate root.
+//! subject. Except for the items in [`backup`], [`database`], [`feed`], [`port`], and [`remote`],
+//! you can also import them from the crate root.
 //!
 //! | To | See |
 //! |---|---|

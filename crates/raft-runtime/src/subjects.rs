@@ -122,6 +122,18 @@ pub mod persistence {
     pub use crate::node::open::{bootstrap, force_new_cluster};
 }
 
+/// The building blocks of continuous backups, which the `raft-service` crate puts together.
+///
+/// A backup is a [frozen state](crate::Raft::freeze) plus the commands that an
+/// [observer](crate::Builder::observer) has seen since. These items aren't exported from the crate
+/// root, because their names would clash with other crates.
+pub mod backup {
+    pub use raft_storage::{LogMark, Observer};
+
+    pub use crate::handle::freeze::FrozenState;
+    pub use crate::node::open::bootstrap_with_lineage;
+}
+
 /// Names from earlier releases, kept so that existing applications still compile.
 pub mod earlier_names {
     #[expect(deprecated, reason = "programs use the earlier names")]

@@ -1,1 +1,3 @@
 //! Runs a replicated state machine as a production service.
+
+pub mod backups;

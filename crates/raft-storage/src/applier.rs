@@ -13,6 +13,7 @@
 //! The applier is the same code in production and in simulation; a host only gives it a thread.
 
 mod effects;
+mod observer;
 mod position;
 mod records;
 mod split;
@@ -31,6 +32,7 @@ use raft_core::{
 };
 
 pub use self::effects::{Effect, Effects, LogPosition, Placing};
+pub use self::observer::{LogMark, Observer};
 pub use self::position::newest_membership;
 use self::records::{Lineage, Records};
 use self::split::{Context, NOT_SPLITTABLE, Splits};
@@ -67,6 +69,7 @@ pub struct Applier {
     /// Whether the state machine keeps its blobs in the files of its node.
     holds_blobs: bool,
     pulse: Arc<Pulse>,
+    observer: Option<Arc<dyn Observer>>,
 }
 
 /// How another thread sees that an applier gets on within a batch, and ends that batch.
@@ -132,6 +135,7 @@ impl Applier {
             is_verified: false,
             holds_blobs: false,
             pulse: Arc::default(),
+            observer: None,
         }
     }
 
@@ -245,6 +249,9 @@ impl Applier {
             if let Some((records, machine)) = self.records.as_mut().zip(self.machine.durable()) {
                 records.begin(machine, (covered, self.lineage), (&sessions, &splits))?;
             }
+        }
+        if let Some(observer) = &self.observer {
+            observer.loaded(self.mark(covered));
         }
         (self.sessions, self.reached) = (sessions, covered);
         (self.splits, self.members_at) = (splits, meta.membership.id());
@@ -467,6 +474,7 @@ impl Applier {
                     return Err(FatalError::new("the node has stopped"));
                 }
                 self.reach(entry.id)?;
+                self.observe(entry);
                 if self.check.0 == self.reached.index {
                     self.end_batch(self.reached)?;
                     self.check.1 = self.fingerprint();

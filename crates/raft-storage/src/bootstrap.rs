@@ -57,12 +57,43 @@ pub fn bootstrap(
     membership: &Membership,
     machine: &dyn StateMachine,
 ) -> Result<SnapshotMeta, BootstrapError> {
+    initialize(storage, identity, |manager| {
+        bootstrap_group(manager, GroupId::ZERO, membership, machine)
+    })
+}
+
+/// Like [`bootstrap`], but gives the log the ID `lineage` instead of deriving one from the state.
+///
+/// # Errors
+///
+/// Returns the same errors as [`bootstrap`].
+pub fn bootstrap_with_lineage(
+    storage: &mut dyn Storage,
+    identity: Identity,
+    membership: &Membership,
+    machine: &dyn StateMachine,
+    lineage: HistoryId,
+) -> Result<SnapshotMeta, BootstrapError> {
+    initialize(storage, identity, |manager| {
+        let mut state = framed_alone(machine.snapshot().map_err(BootstrapError::StateMachine)?);
+        let membership = membership.clone().restored_from(lineage, FIRST);
+        first_write(manager, GroupId::ZERO, &membership, &mut state)
+            .map_err(BootstrapError::Snapshot)
+    })
+}
+
+/// Writes the identity, the snapshot that `build` makes, and the start of the log, in that order.
+fn initialize(
+    storage: &mut dyn Storage,
+    identity: Identity,
+    build: impl FnOnce(&SnapshotManager) -> Result<(SnapshotMeta, Persist), BootstrapError>,
+) -> Result<SnapshotMeta, BootstrapError> {
     if let Some(disk) = storage.identity() {
         return Err(BootstrapError::NotBlank { disk });
     }
     storage.initialize(identity).map_err(BootstrapError::Storage)?;
     let manager = storage.snapshots().map_err(BootstrapError::Snapshot)?;
-    let (snapshot, write) = bootstrap_group(&manager, GroupId::ZERO, membership, machine)?;
+    let (snapshot, write) = build(&manager)?;
     storage.persist(&[(GroupId::ZERO, write)]).map_err(BootstrapError::Storage)?;
     Ok(snapshot)
 }

@@ -99,10 +99,14 @@ mod seal;
 mod snapshot;
 mod storage;
 
-pub use self::applier::{Answer, Applier, NewGroup, Query, Split, SplitRefusal, SplitStep};
+pub use self::applier::{
+    Answer, Applier, LogMark, NewGroup, Observer, Query, Split, SplitRefusal, SplitStep,
+};
 #[doc(hidden)]
 pub use self::applier::{Effect, Effects, LogPosition, Placing, Pulse, newest_membership};
-pub use self::bootstrap::{BootstrapError, FIRST, begin_history, bootstrap, bootstrap_group};
+pub use self::bootstrap::{
+    BootstrapError, FIRST, begin_history, bootstrap, bootstrap_group, bootstrap_with_lineage,
+};
 #[doc(hidden)]
 pub use self::discarded::Copies;
 pub use self::discarded::Discarded;

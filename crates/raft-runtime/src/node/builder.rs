@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raft_core::{Founding, GroupId, RaftConfig, SessionLimits, StateMachine};
 use raft_net::{InboxLimits, TcpConfig, TcpTransport, Transport};
-use raft_storage::{Applier, SnapshotCompression, Storage};
+use raft_storage::{Applier, Observer, SnapshotCompression, Storage};
 use tokio::sync::{oneshot, watch};
 
 use crate::driver::executor::Executor;
@@ -72,6 +72,7 @@ pub struct Builder {
     pub(crate) settings: GroupSettings,
     pub(crate) storage: Option<Box<dyn Storage>>,
     applier: Option<NewApplier>,
+    observer: Option<Arc<dyn Observer>>,
     transport: Option<Arc<dyn Transport>>,
     pub(crate) inbox: InboxLimits,
     snapshot_compression: SnapshotCompression,
@@ -118,6 +119,7 @@ impl Builder {
             settings,
             storage: None,
             applier: None,
+            observer: None,
             transport: None,
             inbox: InboxLimits::default(),
             snapshot_compression: SnapshotCompression::None,
@@ -137,6 +139,15 @@ impl Builder {
     /// [`start`](Self::start) or [`build`](Self::build).
     pub fn state_machine(mut self, machine: impl StateMachine) -> Self {
         self.applier = Some(Box::new(|| Applier::new(machine)));
+        self
+    }
+
+    /// Reports every entry that this node applies to `observer`, for example to back it up.
+    ///
+    /// If you only need the commands, use the change feed instead. A slow consumer of the feed
+    /// doesn't delay writes, but a slow observer does.
+    pub fn observer(mut self, observer: Arc<dyn Observer>) -> Self {
+        self.observer = Some(observer);
         self
     }
 
@@ -251,7 +262,10 @@ impl Builder {
     /// Returns a [`StartError`] that says what is missing or invalid and how to fix it.
     pub fn build(mut self) -> Result<Host, StartError> {
         let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
-        let state = self.applier.take().ok_or(StartError::Missing("state machine"))?;
+        let mut state = self.applier.take().ok_or(StartError::Missing("state machine"))?;
+        if let Some(observer) = self.observer.take() {
+            state = Box::new(move || state().with_observer(observer));
+        }
         let mut settings = self.settings.clone();
         let (opened, transport) = self.open(&mut *storage)?;
         settings.has_round_trips =

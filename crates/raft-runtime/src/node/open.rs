@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raft_core::{
-    ClusterId, FatalError, GroupId, Identity, Incarnation, Membership, Peer, RaftConfig, RaftNode,
-    Restored, SnapshotMeta, StateMachine, Term,
+    ClusterId, FatalError, GroupId, HistoryId, Identity, Incarnation, Membership, Peer, RaftConfig,
+    RaftNode, Restored, SnapshotMeta, StateMachine, Term,
 };
 use raft_storage::{
     Applier, Copies, FIRST, FoundError, Refounded, SnapshotCompression, SnapshotWork, Storage,
@@ -144,13 +144,46 @@ pub fn bootstrap(
     config: &RaftConfig,
     machine: &dyn StateMachine,
 ) -> Result<SnapshotMeta, StartError> {
+    bootstrap_from(storage, config, machine, None)
+}
+
+/// Like [`bootstrap`], but you choose the ID of the new log's lineage.
+///
+/// Members reject each other unless they were given the same `lineage`. Derive it from the point
+/// that you restore, so that members which were restored from different points never form a group,
+/// however similar their states are.
+///
+/// # Errors
+///
+/// Returns the same errors as [`bootstrap`].
+pub fn bootstrap_with_lineage(
+    storage: &mut dyn Storage,
+    config: &RaftConfig,
+    machine: &dyn StateMachine,
+    lineage: HistoryId,
+) -> Result<SnapshotMeta, StartError> {
+    bootstrap_from(storage, config, machine, Some(lineage))
+}
+
+fn bootstrap_from(
+    storage: &mut dyn Storage,
+    config: &RaftConfig,
+    machine: &dyn StateMachine,
+    lineage: Option<HistoryId>,
+) -> Result<SnapshotMeta, StartError> {
     config.validate().map_err(StartError::Config)?;
     let identity = Identity {
         cluster: config.cluster,
         peer: Peer { node: config.node_id(), incarnation: new_incarnation()? },
     };
     let membership = Membership::bootstrap(config.initial_members());
-    raft_storage::bootstrap(storage, identity, &membership, machine).map_err(|error| match error {
+    let written = match lineage {
+        None => raft_storage::bootstrap(storage, identity, &membership, machine),
+        Some(lineage) => {
+            raft_storage::bootstrap_with_lineage(storage, identity, &membership, machine, lineage)
+        }
+    };
+    written.map_err(|error| match error {
         FoundError::NotBlank { disk } => {
             let (node, cluster) = (config.node_id(), config.cluster);
             StartError::ForeignDisk { disk, node, cluster }

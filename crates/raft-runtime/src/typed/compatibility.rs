@@ -17,7 +17,7 @@ use crate::driver::knowledge::{CompareStored, Types};
 use crate::error::StartError;
 use crate::lock::Mutex;
 use crate::typed::schema::Shape;
-use crate::typed::state::State;
+use crate::typed::state::{State, TypedStateMachine};
 
 /// The types of a state, for a node that compares its disk with them in this way.
 pub(crate) const fn types_of<S: State>(compare_stored: CompareStored) -> Types {
@@ -63,6 +63,20 @@ pub(crate) fn compare_types<S: State>(
         }
     }
     Ok(known)
+}
+
+impl<S: State> TypedStateMachine<S> {
+    /// Checks that this application can read a state that was stored with the given
+    /// [`types`](crate::backup::FrozenState::types). A description that's empty or comes from a
+    /// later release of this library passes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError::Types`], as a node does whose disk was written with other types.
+    pub fn check_stored_types(types: &[u8]) -> Result<(), StartError> {
+        let stored = decode::<Shape>(types).unwrap_or_default();
+        stored.difference(&Shape::of::<S>().0).map(StartError::Types).map_or(Ok(()), Err)
+    }
 }
 
 /// The types of a program. One that cannot be read only gets a warning, once for each type, because

@@ -56,7 +56,11 @@ impl Described {
     /// The fields of the header that etcd does not have, with their labels.
     fn details(&self) -> Vec<(&'static str, String)> {
         let header = &self.summary.header;
+        let application = self.summary.application.as_ref().map(|application| {
+            format!("{}, version {}", escaped(application.name.as_bytes()), application.version)
+        });
         let details = [
+            ("application", application.unwrap_or_default()),
             ("SHA-256", self.hash()),
             ("cluster", self.cluster()),
             ("applied", format!("index {}, term {}", header.applied.index, header.applied.term)),
@@ -99,9 +103,13 @@ impl Printable for Described {
             Action::Verified => {
                 let hash = self.hash();
                 let noun = if keys == 1 { "key" } else { "keys" };
-                let summary =
-                    format!("{keys} {noun} at revision {revision}, {size}, SHA-256 {hash}");
-                line(out, format!("{file}: good, {summary}"));
+                let contents = match &self.summary.application {
+                    Some(application) => {
+                        format!("{} at index {revision}", escaped(application.name.as_bytes()))
+                    }
+                    None => format!("{keys} {noun} at revision {revision}"),
+                };
+                line(out, format!("{file}: good, {contents}, {size}, SHA-256 {hash}"));
             }
             Action::Inspected => {
                 line(out, format!("{:x}, {revision}, {keys}, {size}", self.summary.short_hash));
@@ -112,7 +120,13 @@ impl Printable for Described {
 
     fn json(&self) -> Value {
         let header = &self.summary.header;
-        Object::new()
+        let mut object = Object::new();
+        if let Some(application) = &self.summary.application {
+            object = object
+                .with_always("application", application.name.as_str())
+                .with_always("applicationVersion", application.version);
+        }
+        object
             .with_always("hash", self.summary.short_hash)
             .with_always("revision", header.revision)
             .with_always("totalKey", header.keys)
@@ -144,6 +158,10 @@ impl Printable for Described {
         out.plain("AppliedTerm", header.applied.term.get());
         out.plain("StateSize", header.state_bytes);
         out.text("ServerVersion", &header.server_version);
+        if let Some(application) = &self.summary.application {
+            out.text("Application", &application.name);
+            out.plain("ApplicationVersion", application.version);
+        }
         for member in self.members() {
             out.gap();
             out.plain("ID", member.id);

@@ -1,0 +1,5 @@
+//! Backs up a group, and restores it.
+
+mod file;
+
+pub use self::file::BackupFile;
