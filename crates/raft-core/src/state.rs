@@ -45,6 +45,12 @@ impl RaftState {
         self.server.last_applied()
     }
 
+    /// Returns whether the log on the disk names the newest snapshot, so that a restart would
+    /// begin from it.
+    pub fn is_snapshot_recorded(&self) -> bool {
+        self.server.is_snapshot_recorded()
+    }
+
     /// Returns whether this replica remembers all of its earlier votes and acknowledgments, which
     /// it must before it can run for election.
     ///

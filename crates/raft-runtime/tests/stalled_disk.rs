@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use raft_runtime::feed::Change;
 use raft_runtime::{
-    Builder, FileStorage, InMemoryStateMachine, Loopback, Outcome, Raft, RaftConfig, RoleName,
-    State,
+    Builder, Event, FileStorage, InMemoryStateMachine, Loopback, Outcome, Raft, RaftConfig,
+    RoleName, State,
 };
 use raft_storage::FileOptions;
 use raft_storage::disk::{Environment, RealDisk};
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::hooked_disk::{Hooked, Hooks};
 
-/// Holds up every sync while it is closed.
+/// Holds up every sync of the log while it is closed.
 #[derive(Clone, Default)]
 struct Gate(Arc<(Mutex<bool>, Condvar)>);
 
@@ -33,6 +33,9 @@ impl Gate {
 
 impl Hooks for Gate {
     fn before_sync(&self) -> io::Result<()> {
+        if std::thread::current().name() == Some("raft-snapshot") {
+            return Ok(());
+        }
         let closed = self.0.0.lock().expect("no panic while it was held");
         drop(self.0.1.wait_while(closed, |closed| *closed).expect("no panic while it was held"));
         Ok(())
@@ -150,6 +153,33 @@ async fn a_node_whose_disk_hangs_serves_writes_and_reads() {
         assert!(early.is_err(), "the entry was applied before it was durable");
         durable.await.expect("the node runs");
     }
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+/// After a crash, a node ignores a snapshot that its log doesn't name.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_requested_snapshot_is_returned_only_when_the_log_names_it() {
+    let (nodes, gates, leader, _directories) = start(Duration::from_secs(2)).await;
+    let node = &nodes[leader];
+    node.propose("key\0last").await.expect("all three work");
+    node.wait_durable(node.applied_index()).await.expect("the node runs");
+    gates[leader].close();
+    let mut snapshot = Box::pin(node.snapshot());
+    let is_written = async {
+        let mut events = node.events();
+        while !matches!(events.next().await.unwrap().what, Event::SnapshotTaken { .. }) {}
+        node.status_now().await.expect("the node runs");
+    };
+    let is_early = tokio::select! {
+        biased;
+        _ = &mut snapshot => true,
+        () = is_written => false,
+    };
+    gates[leader].open();
+    assert!(!is_early);
+    snapshot.await.expect("the disk works again");
     for node in nodes {
         node.shutdown().await;
     }

@@ -29,7 +29,7 @@ use std::time::Duration;
 use raft_core::{
     ApplyJob, Body, Deadline, DeadlineReason, Envelope, GroupId, Index, Message, NodeId, Notice,
     Payload, Propose, ProposeError, RaftNode, ReadError, ReadMode, RefusedProposal, RoleName,
-    SnapshotError, Status, Term, Ticket, Time, Violation,
+    SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Violation,
 };
 use raft_net::{Class, RefusalCode, Transport, TransportEvent};
 use raft_policy::gate::{Interest, Round};
@@ -80,6 +80,8 @@ pub(crate) struct GroupLoop {
     pub(crate) transfers: Vec<(NodeId, TransferAnswer)>,
     /// Callers that wait for a snapshot, with the index that it must cover.
     pub(crate) wanted_snapshots: Vec<(Index, SnapshotAnswer)>,
+    /// Callers whose snapshot is written, but isn't named by the log on the disk yet.
+    pub(crate) unrecorded_snapshots: Vec<(SnapshotMeta, SnapshotAnswer)>,
     /// The earliest time at which a damaged snapshot is replaced.
     pub(crate) replace_snapshot_at: Time,
     pub(crate) logs_troubles: bool,
@@ -227,8 +229,9 @@ impl GroupLoop {
     /// Describes which inputs have to wake the loop in its current state.
     fn interest(&self) -> Interest {
         let is_bound_by_disk = || !self.disk.is_instant() && self.stages.is_bound_by_disk();
-        // A requested snapshot may wait for an `Applied`, which otherwise does not wake the loop.
-        let is_any_urgent = !self.wanted_snapshots.is_empty();
+        // A requested snapshot may wait for a receipt that otherwise does not wake the loop.
+        let is_any_urgent =
+            !self.wanted_snapshots.is_empty() || !self.unrecorded_snapshots.is_empty();
         Interest { is_any_urgent, ..Interest::of(&self.node, is_bound_by_disk) }
     }
 
@@ -307,6 +310,7 @@ impl GroupLoop {
             Input::Persisted(persisted, at) => {
                 self.node.handle_persisted(now, persisted);
                 self.stages.persist(self.node.state().log().durable(), at);
+                self.confirm_snapshots();
                 self.limit_log(now);
             }
             Input::Loaded(loaded) => self.node.handle_loaded(now, loaded),
@@ -648,6 +652,7 @@ impl GroupLoop {
         self.refuse_queued(left);
         self.end_transfers(|_| Err(TransferError::Stopped));
         self.end_snapshots(&Err(SnapshotError::Io("the node stopped".into())));
+        self.unrecorded_snapshots.clear();
         self.shared.tickets.close_all(&Err(Refusal::Stopped { accepted: true }));
         self.publish_end(reason);
     }

@@ -602,8 +602,8 @@ impl Raft {
         }
     }
 
-    /// Takes a snapshot of the applied state and waits until it's safely on disk. The node can then
-    /// delete the log entries that the snapshot covers.
+    /// Takes a snapshot of the applied state and waits until it's safely on disk, so that a restart
+    /// begins from it. The node can then delete the log entries that the snapshot covers.
     ///
     /// You don't normally need to call this, because the node takes snapshots automatically. To
     /// control how often, use [`RaftConfig::with_snapshots`](crate::RaftConfig::with_snapshots).

@@ -181,6 +181,7 @@ impl Resources {
             status_at: Time::ZERO,
             transfers: Vec::new(),
             wanted_snapshots: Vec::new(),
+            unrecorded_snapshots: Vec::new(),
             replace_snapshot_at: Time::ZERO,
             logs_troubles: settings.logs_troubles,
             heartbeat_interval: running.timeouts.retry_interval,

@@ -20,8 +20,8 @@ impl GroupLoop {
         // The caller may have its answer before the core learns that the entry is applied.
         let applied = self.node.state().last_applied().max(self.shared.applied());
         if let Some(newest) = newest.filter(|newest| newest.last_included.index >= applied) {
-            // The caller may have dropped its future.
-            let _ = answer.send(Ok(newest.clone()));
+            self.unrecorded_snapshots.push((newest.clone(), answer));
+            self.confirm_snapshots();
         } else {
             self.node.capture(now);
             self.snapshots.submit(snapshot_thread::Job::Hurry(self.group));
@@ -92,17 +92,30 @@ impl GroupLoop {
     /// Answers the callers that wait for a snapshot. A snapshot that began before the request may
     /// not cover enough: then another one is taken.
     pub(super) fn end_snapshots(&mut self, result: &Result<SnapshotMeta, SnapshotError>) {
-        let covered = result.as_ref().map_or(Index::new(u64::MAX), |meta| meta.last_included.index);
-        let waiting = std::mem::take(&mut self.wanted_snapshots);
-        for (index, answer) in waiting {
-            if covered >= index {
-                let _ = answer.send(result.clone());
-            } else {
-                self.wanted_snapshots.push((index, answer));
+        for (index, answer) in std::mem::take(&mut self.wanted_snapshots) {
+            match result {
+                Ok(snapshot) if snapshot.last_included.index >= index => {
+                    self.unrecorded_snapshots.push((snapshot.clone(), answer));
+                }
+                Ok(_) => self.wanted_snapshots.push((index, answer)),
+                // The caller may have dropped its future.
+                Err(error) => drop(answer.send(Err(error.clone()))),
             }
         }
+        self.confirm_snapshots();
         if !self.wanted_snapshots.is_empty() {
             self.node.capture(self.clock.now());
+        }
+    }
+
+    /// Gives callers their snapshot once the log on the disk names it. Before that, a crash would
+    /// leave the snapshot unused, and the node would start from the previous one.
+    pub(super) fn confirm_snapshots(&mut self) {
+        if self.node.state().is_snapshot_recorded() {
+            for (snapshot, answer) in self.unrecorded_snapshots.drain(..) {
+                // The caller may have dropped its future.
+                let _ = answer.send(Ok(snapshot));
+            }
         }
     }
 
