@@ -13,11 +13,12 @@ use std::process::Command;
 use crate::{cargo, sources, succeed};
 
 /// The crates with a public API for other programs.
-pub(crate) const LIBRARIES: [&str; 10] = [
+pub(crate) const LIBRARIES: [&str; 11] = [
     "raft-core",
     "raft-storage",
     "raft-net",
     "raft-runtime",
+    "raft-service",
     "raft-sim",
     "raft-kv",
     "raft-api",

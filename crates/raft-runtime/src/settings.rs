@@ -51,6 +51,8 @@ pub struct Settings {
     given: Vec<Setting>,
     /// The environment variables that have the prefix but don't name a setting.
     ignored: Vec<String>,
+    /// The names of the settings that the application reads itself.
+    own: Vec<&'static str>,
 }
 
 #[derive(Clone, Debug)]
@@ -65,6 +67,53 @@ impl Settings {
     /// Creates an empty set of settings.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Declares settings that your application reads itself, with [`get`](Self::get). They can then
+    /// appear in the same files and variables as the library's settings.
+    ///
+    /// Call this before [`variables`](Self::variables), which ignores names that it doesn't know.
+    ///
+    /// ```
+    /// use raft_runtime::Settings;
+    ///
+    /// let settings = Settings::new().with_own(["currency"]).text("a.conf", "id=1\ncurrency=EUR");
+    /// assert_eq!(settings.get("currency"), Some("EUR"));
+    /// assert_eq!(settings.origin("currency"), Some("a.conf:2"));
+    /// assert!(settings.config().is_ok());
+    /// ```
+    #[must_use]
+    pub fn with_own(mut self, names: impl IntoIterator<Item = &'static str>) -> Self {
+        self.own.extend(names);
+        self
+    }
+
+    /// Returns the name of each of the library's settings, with a phrase that describes its values.
+    pub fn described() -> impl Iterator<Item = (&'static str, &'static str)> {
+        SETTINGS.iter().map(|(name, allowed, _)| (*name, *allowed))
+    }
+
+    /// Returns the names of the library's settings, followed by those of the application.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+        Self::described().map(|(name, _)| name).chain(self.own.iter().copied())
+    }
+
+    /// Returns the last value that was given for a setting.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.given.iter().rfind(|setting| setting.name == name).map(|setting| &*setting.value)
+    }
+
+    /// Returns where the last value of a setting came from, such as a line of a file or a variable.
+    pub fn origin(&self, name: &str) -> Option<&str> {
+        self.given.iter().rfind(|setting| setting.name == name).map(|setting| &*setting.origin)
+    }
+
+    /// Adds a single value, for example from a command-line flag. Error messages start with
+    /// `origin`.
+    #[must_use]
+    pub fn value(mut self, origin: &str, name: &str, value: &str) -> Self {
+        self.given.push(Setting { origin: origin.into(), name: name.into(), value: value.into() });
+        self
     }
 
     /// Adds the settings in a file.
@@ -119,7 +168,7 @@ impl Settings {
             let Some(variable) = variable.to_str() else { continue };
             let Some(name) = variable.strip_prefix(prefix) else { continue };
             let (origin, name) = (variable.to_owned(), name.to_ascii_lowercase());
-            if SETTINGS.iter().any(|(known, ..)| *known == name) {
+            if self.names().any(|known| known == name) {
                 let value = value.to_string_lossy().into_owned();
                 self.given.push(Setting { origin, name, value });
             } else {
@@ -143,15 +192,17 @@ impl Settings {
         }
         let mut config = self.node();
         let mut violations = Vec::new();
-        for Setting { origin, name, value } in self.given {
-            let Some((_, allowed, put)) = SETTINGS.iter().find(|(known, ..)| *known == name) else {
-                let known: Vec<&str> = SETTINGS.iter().map(|(known, ..)| *known).collect();
-                let known = known.join(", ");
+        for Setting { origin, name, value } in &self.given {
+            if self.own.contains(&name.as_str()) {
+                continue;
+            }
+            let Some((_, allowed, put)) = SETTINGS.iter().find(|(known, ..)| known == name) else {
+                let known = self.names().collect::<Vec<_>>().join(", ");
                 violations
                     .push(format!("{origin}: unknown setting {name}: expected one of {known}"));
                 continue;
             };
-            if put(&mut config, &value).is_none() {
+            if put(&mut config, value).is_none() {
                 violations.push(format!("{origin}: invalid {name} {value:?}: expected {allowed}"));
             }
         }

@@ -16,7 +16,6 @@ pub mod recover;
 mod replace;
 pub mod restore;
 pub mod serve;
-mod term;
 
 use std::path::Path;
 use std::{fs, io};

@@ -32,12 +32,10 @@ compile_error!("this build contains deliberate bugs for testing and must not be 
 
 pub mod api;
 pub mod auth;
-pub mod clock;
 pub mod commands;
 pub mod config;
 #[cfg(test)]
 mod docs_tests;
-pub mod error_chain;
 pub mod frontend;
 pub mod member;
 mod released_paths;
@@ -45,6 +43,8 @@ mod shell;
 pub mod shutdown;
 pub mod store;
 pub mod telemetry;
+
+pub use raft_service::{clock, error_chain};
 
 #[doc(hidden)]
 pub use self::frontend::gateway::ROUTES;

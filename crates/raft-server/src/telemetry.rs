@@ -1,4 +1,4 @@
-//! Logging, metrics, and systemd notifications.
+//! Logging and metrics.
 
 pub mod certificate_expiry;
 pub(crate) mod decisions;
@@ -7,6 +7,5 @@ pub mod metrics;
 pub(crate) mod phrases;
 pub mod rejected_clients;
 pub(crate) mod requests;
-pub(crate) mod systemd;
 pub(crate) mod text;
 pub(crate) mod usage;

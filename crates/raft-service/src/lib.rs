@@ -1,3 +1,59 @@
 //! Runs a replicated state machine as a production service.
+//!
+//! `raft-runtime` replicates your state, but a process in production needs more: settings, TLS,
+//! logs, metrics, health probes, a clean shutdown, and a way back from a lost majority. This crate
+//! provides all of that as a `main` function:
+//!
+//! ```no_run
+//! use std::process::ExitCode;
+//!
+//! use raft_service::Service;
+//! # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+//! # struct Stock(u64);
+//! # impl raft_runtime::State for Stock {
+//! #     type Command = u64;
+//! #     type Answer = ();
+//! #     fn apply(&mut self, more: u64) { self.0 += more }
+//! # }
+//!
+//! fn main() -> ExitCode {
+//!     Service::state("stock", Stock::default).with_version(env!("CARGO_PKG_VERSION")).main()
+//! }
+//! ```
+//!
+//! Run the program with `--help` to see its commands. The manual describes them, and all settings,
+//! in `docs/library/production.md`.
+//!
+//! If your application has its own `main` function, use the parts instead. [`Service::config`]
+//! validates the settings, [`Service::start`] starts the node, and [`Monitor`] has the responses of
+//! `/metrics`, `/livez`, and `/readyz` for your HTTP server. The modules contain the smaller parts,
+//! which `raftd` uses too.
+//!
+//! This crate works on Linux and other Unix systems.
 
 pub mod backups;
+pub mod clock;
+mod commands;
+mod config;
+mod error;
+pub mod error_chain;
+pub mod logging;
+pub mod metrics;
+pub mod monitoring;
+mod node;
+pub mod open_files;
+pub mod recovery;
+mod service;
+pub mod shutdown;
+pub mod systemd;
+
+pub use self::config::Config;
+pub use self::error::{BoxError, ServiceError};
+pub use self::monitoring::Monitor;
+pub use self::node::{Node, Running};
+pub use self::service::Service;
+
+/// The examples in the manual are compiled with the tests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/library/production.md")]
+struct Guide;

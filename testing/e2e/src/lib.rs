@@ -4,6 +4,7 @@
 //!
 //! * [`Cluster`]: members as child processes on free ports, which a test kills and starts, and
 //!   which end with the test;
+//! * [`StockService`]: the same for the example `stock`, which is built on `raft-service`;
 //! * [`Client`] and [`Load`]: calls to one member; many writers through all members, and a check of
 //!   what became of every write;
 //! * [`Network`]: a proxy between the members, whose directed connections can be cut and healed;
@@ -30,6 +31,7 @@ mod load;
 pub mod lost_disks;
 mod process;
 mod proxy;
+mod service;
 mod skip;
 mod switch;
 #[cfg(target_os = "linux")]
@@ -47,6 +49,7 @@ pub use http::{http, http_with};
 pub use load::{History, Load};
 pub use process::{Log, ended, run, start};
 pub use proxy::{Lag, Network, Route};
+pub use service::{Stock, StockService};
 pub use skip::{may_skip, skip};
 pub use switch::Switch;
 pub use wait::{TIMEOUT, eventually};

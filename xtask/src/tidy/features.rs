@@ -42,7 +42,9 @@ const ZSTD_CRATES: [&str; 2] = ["rusty_zstd", "ruzstd"];
 type Build = BTreeMap<String, BTreeSet<String>>;
 
 pub(super) fn check(root: &Path) -> Result<Vec<Finding>> {
-    let mut messages = unused_features(&resolve(tree(root, packaged()).arg("--all-features"))?);
+    // `raft-service` is a whole process, with signals and an HTTP server, and it's optional.
+    let basic = packaged().filter(|name| *name != "raft-service");
+    let mut messages = unused_features(&resolve(tree(root, basic).arg("--all-features"))?);
 
     let without_compression =
         resolve(tree(root, packaged()).arg("--all-features").envs([NO_COMPRESSION]))?;

@@ -14,12 +14,9 @@
 //! ID. If a lost member comes back, its connections are rejected, and both members log the
 //! rejection.
 
-pub mod compare;
 pub(super) mod in_place;
 pub mod output;
-mod probes;
 mod replay;
-pub mod survey;
 pub mod write;
 
 use std::collections::BTreeSet;
@@ -30,12 +27,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use raft_runtime::{
-    Disk as _, FileStorage, GroupId, NodeId, Protection, RealDisk, SnapshotError, StartError,
-    Storage as _, StorageError, Tls,
+    FileStorage, GroupId, NodeId, Protection, SnapshotError, StartError, Storage as _,
+    StorageError, Tls,
 };
+use raft_service::recovery::fence::DirectoryError;
+use raft_service::recovery::probes::{ProbeFailure, addresses, probe_all};
+pub use raft_service::recovery::{compare, survey};
 
 use self::compare::{Comparison, Evidence, compare};
-use self::probes::{addresses, probe_all};
 use self::replay::Losses;
 use self::survey::Report;
 use self::write::{Fence, Plan, Recovered, act, check_free, fence_of, with_suffix};
@@ -355,6 +354,27 @@ impl RecoverError {
     }
 }
 
+impl From<ProbeFailure> for RecoverError {
+    fn from(failure: ProbeFailure) -> Self {
+        match failure {
+            ProbeFailure::Encrypted { address } => Self::Encrypted { address },
+            ProbeFailure::Unidentified { member, address, cause } => {
+                Self::Unidentified { member: member.get().into(), address, cause }
+            }
+            ProbeFailure::Runtime(error) => Self::Io { path: "tokio".into(), error },
+        }
+    }
+}
+
+impl From<DirectoryError> for RecoverError {
+    fn from(error: DirectoryError) -> Self {
+        match error {
+            DirectoryError::NotEmpty(path) => Self::NotEmpty(path),
+            DirectoryError::Io { path, error } => Self::Io { path, error },
+        }
+    }
+}
+
 fn describe_running(error: &StorageError) -> String {
     let StorageError::Locked { path, holder } = error else { return error.to_string() };
     // The lock file has the id in decimal, which no command of raftd shows or takes.
@@ -409,20 +429,8 @@ fn survey_directory(directory: &Path) -> Result<Report, RecoverError> {
         .map_err(|_| RecoverError::NoDirectory(directory.into()))
 }
 
-/// Refuses a directory that a process has locked. If no lock can be taken at all, as on a disk that
-/// has become read-only, no member runs there either.
 fn refuse_running(directory: &Path) -> Result<(), RecoverError> {
-    let path = directory.join("LOCK");
-    if !path.exists() {
-        return Ok(());
-    }
-    match RealDisk.lock(&path) {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-            let holder = fs::read_to_string(&path).unwrap_or_default().trim().to_owned();
-            Err(RecoverError::Running(StorageError::Locked { path, holder }))
-        }
-        Ok(_) | Err(_) => Ok(()),
-    }
+    survey::check_stopped(directory).map_err(RecoverError::Running)
 }
 
 /// Compares the survivors' logs, performs the recovery if requested, and returns the output to

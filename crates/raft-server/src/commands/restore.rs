@@ -31,6 +31,7 @@ use raft_runtime::{
     ClusterId, FileStorage, GroupId, Membership, RaftConfig, SnapshotError, StartError,
     StateMachine as _, Storage as _, StorageError, Term, bootstrap,
 };
+use raft_service::recovery::first_term;
 use sha2::{Digest as _, Sha256};
 
 use self::etcd::TakenOver;
@@ -42,7 +43,6 @@ use crate::commands::huge_pages::Loading;
 use crate::commands::owner::{Owner, missing};
 use crate::commands::progress::Progress;
 use crate::commands::serve::raft_config;
-use crate::commands::term::first_term;
 use crate::config::go_flags::{Flag, Kind, Parsed};
 use crate::config::ids::{self, MemberId};
 use crate::config::memory::Memory;

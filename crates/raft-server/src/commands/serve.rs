@@ -20,7 +20,8 @@ use raft_runtime::{
     Disk as _, FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember, NodeId,
     Raft, RaftConfig, RealDisk, Restored, SnapshotPolicy, StartError, Storage as _,
 };
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use raft_service::open_files::raise_limit;
+use raft_service::systemd::notify;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
@@ -68,7 +69,6 @@ use crate::telemetry::decisions::Decisions;
 use crate::telemetry::logging::{name_member, open_outputs};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::rejected_clients::Refusals;
-use crate::telemetry::systemd::notify;
 
 /// Runs a member until the `stop` future completes or the Raft node stops.
 ///
@@ -476,16 +476,6 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
         .with_preferred_leaders(config.preferred_leaders.iter().map(|id| id.get()).collect())
         .with_snapshots(snapshots)
         .with_limits(limits)
-}
-
-/// Raises the limit of open files to the hard limit, as programs in Go do, and returns it.
-pub(super) fn raise_limit() -> u64 {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    // If it cannot be raised, the old limit holds.
-    let is_raised = limit.current != limit.maximum && setrlimit(Resource::Nofile, raised).is_ok();
-    let current = if is_raised { limit.maximum } else { limit.current };
-    current.unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use raft_runtime::Identity;
+pub use raft_service::recovery::recovered_half;
 use sha1::{Digest, Sha1};
 
 /// The token of a member whose flags have none.
@@ -74,19 +74,6 @@ pub fn cluster_id(members: impl IntoIterator<Item = MemberId>) -> u64 {
 /// `bumped_by` as eight big-endian bytes.
 pub fn restored_half(backup: &[u8; 32], bumped_by: u64) -> u64 {
     first_eight(&[&backup[..], &bumped_by.to_be_bytes()].concat())
-}
-
-/// Computes the upper half of a recovered cluster's ID. Clients see only the lower half.
-///
-/// The result is the first eight bytes of a SHA-1 hash. Its input is the old cluster ID and the
-/// surviving disk's ID (sixteen bytes each), followed by the recovery number and the time in
-/// seconds (eight bytes each). All numbers are big-endian.
-pub fn recovered_half(old: Identity, number: u64, now: u64) -> u64 {
-    let mut bytes = old.cluster.get().to_be_bytes().to_vec();
-    bytes.extend(old.peer.incarnation.get().to_be_bytes());
-    bytes.extend(number.to_be_bytes());
-    bytes.extend(now.to_be_bytes());
-    first_eight(&bytes)
 }
 
 /// The common name from a verified client certificate. The TLS listener attaches it to each request

@@ -3,33 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use raft_service::logging::{LogFormat, LogLevel};
 use serde_json::Value;
 
 use super::addresses::words;
 use super::flag_table::flag;
 use super::go_flags::{Flag, Parsed};
-
-/// The lowest level that is logged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogLevel {
-    /// All events except traces.
-    Debug,
-    /// Role changes, membership changes, and snapshots, plus warnings and errors.
-    Info,
-    /// Conditions that an operator should check, plus errors.
-    Warn,
-    /// Errors that an operator has to fix.
-    Error,
-}
-
-/// The form of a log line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogFormat {
-    /// One JSON object per line.
-    Json,
-    /// One line of text.
-    Text,
-}
 
 /// A destination for log lines.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,16 +8,18 @@
 //! permissions.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ALLOW, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use http::{Method, Response, StatusCode, Uri};
 use http_body_util::Full;
 use raft_api::EtcdError;
+pub(crate) use raft_service::monitoring::responses::not_found;
+use raft_service::monitoring::responses::{
+    CheckResults, Query, TEXT, method_not_allowed, plain, respond,
+};
 use serde_json::json;
 
 use crate::api::health::{Alarm, Health};
@@ -46,10 +48,7 @@ impl<H: Health> Operations<H> {
             return not_found();
         };
         if method != Method::GET {
-            let mut refusal =
-                plain(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
-            refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
-            return refusal;
+            return method_not_allowed();
         }
         match endpoint {
             Endpoint::Health => self.health(&query).await,
@@ -99,7 +98,7 @@ impl<H: Health> Operations<H> {
         query: &Query,
     ) -> Response<Full<Bytes>> {
         let excluded = query.values("exclude");
-        let (mut details, mut is_passed) = (String::new(), true);
+        let mut results = CheckResults::default();
         for check in checks.iter().filter(|check| !excluded.contains(check.name())) {
             let name = check.name();
             let outcome = match (check, self.run(*check).await) {
@@ -112,23 +111,9 @@ impl<H: Health> Operations<H> {
             let status = if outcome.is_ok() { "success" } else { "error" };
             self.metrics.healthcheck.at(&[kind, name]).set_flag(outcome.is_ok());
             self.metrics.healthchecks.at(&[kind, name, status]).inc();
-            // Writing into a string cannot fail.
-            match outcome {
-                Ok(()) => _ = writeln!(details, "[+]{name} ok"),
-                Err(error) => {
-                    is_passed = false;
-                    _ = writeln!(details, "[-]{name} failed: {error}");
-                }
-            }
+            results.add(name, outcome);
         }
-        if !is_passed {
-            tracing::warn!(path = kind, details = details.trim_end(), "health check failed");
-            return plain(StatusCode::SERVICE_UNAVAILABLE, details + "\n");
-        }
-        if query.value("verbose").is_none() {
-            details.clear();
-        }
-        plain(StatusCode::OK, details + "ok\n")
+        results.into_response(kind, query)
     }
 
     async fn run(&self, check: Check) -> Result<(), String> {
@@ -235,49 +220,10 @@ const LIVE: [Check; 1] = [Check::SerializableRead];
 const READY: [Check; 4] =
     [Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
-/// The query of a URL, decoded.
-struct Query(Vec<(String, String)>);
-
-impl Query {
-    fn parse(text: &str) -> Self {
-        Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
-    }
-
-    fn value(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
-    }
-
-    fn values(&self, name: &str) -> BTreeSet<&str> {
-        let pairs = self.0.iter().filter(|(known, _)| known == name);
-        pairs.map(|(_, value)| value.as_str()).collect()
-    }
-}
-
-/// A plain text response, whose type a browser must not guess.
-fn plain(status: StatusCode, body: String) -> Response<Full<Bytes>> {
-    let mut response = respond(TEXT, body);
-    *response.status_mut() = status;
-    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
-}
-
-/// The response for an unknown path.
-pub(crate) fn not_found() -> Response<Full<Bytes>> {
-    plain(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())
-}
-
 /// Returns the response to send when the memory limit for requests has been reached.
 pub fn overloaded() -> Response<Full<Bytes>> {
     plain(StatusCode::TOO_MANY_REQUESTS, "etcdserver: too many requests\n".to_owned())
 }
-
-fn respond(content_type: &'static str, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::from(body));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
-}
-
-const TEXT: &str = "text/plain; charset=utf-8";
 
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,10 @@
 //! Copies the state of the node and of the store into the metrics, for each scrape.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use raft_api::etcdserverpb::AlarmType;
 use raft_runtime::{Membership, NetStats, NodeId, RoleName, SnapshotStats, Status, StorageStats};
+use raft_service::monitoring::failures_tolerated;
 
 use crate::config::CLUSTER_VERSION;
 use crate::member::Member;
@@ -100,21 +100,16 @@ impl Member {
     }
 
     fn refresh_membership(&self, membership: &Membership, network: &NetStats) {
-        let unhealthy = self.raft.unhealthy_voters();
         // Only a leader can tell which voters count, and an empty member has not heard it yet.
         let is_informed = self.leader() != 0 && !self.is_empty();
-        let is_reachable = |node: &NodeId| {
-            let peer = network.peers.get(node);
-            (*node == self.raft.id() || peer.is_some_and(|peer| peer.is_connected))
-                && is_informed
-                && !unhealthy.contains(node)
-        };
+        let tolerated =
+            if is_informed { failures_tolerated(&self.raft, membership, network) } else { 0 };
         let metrics = &self.metrics;
         metrics.members.set_count(membership.members().len() as u64);
         metrics.voters.set_count(membership.voters().len() as u64);
         metrics.learners.set_count(membership.learners().count() as u64);
         metrics.is_joint.set_flag(membership.is_joint());
-        metrics.failures_tolerated.set_count(failures_tolerated(membership, is_reachable));
+        metrics.failures_tolerated.set_count(tolerated);
         let me = hexadecimal(self.raft.id());
         let known = membership.members().keys();
         let known = known.map(|node| vec![me.clone(), hexadecimal(*node)]).collect();
@@ -167,18 +162,6 @@ impl Member {
     }
 }
 
-/// How many of the connected voters may fail before the quorum is lost, in either half of a joint
-/// membership.
-fn failures_tolerated(membership: &Membership, is_reachable: impl Fn(&NodeId) -> bool) -> u64 {
-    let spare = |voters: &BTreeSet<NodeId>| {
-        let quorum = voters.len() / 2 + 1;
-        voters.iter().filter(|node| is_reachable(node)).count().saturating_sub(quorum)
-    };
-    let halves = [membership.voters(), membership.outgoing()];
-    let spares = halves.into_iter().filter(|half| !half.is_empty()).map(spare);
-    spares.min().unwrap_or_default() as u64
-}
-
 fn hexadecimal(node: NodeId) -> String {
     format!("{:x}", node.get())
 }
@@ -186,30 +169,4 @@ fn hexadecimal(node: NodeId) -> String {
 #[expect(clippy::cast_precision_loss, reason = "a gauge is a float; revisions stay far below 2^53")]
 fn set_signed(gauge: &Gauge, value: i64) {
     gauge.set(value as f64);
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-
-    fn node(id: u64) -> NodeId {
-        NodeId::new(id).unwrap()
-    }
-
-    /// Three of three tolerate one failure, two of three none, and below a quorum it is none too.
-    #[test]
-    fn only_connected_voters_tolerate_failures() {
-        let members = |ids: &[u64]| {
-            let member = |id: &u64| (node(*id), raft_runtime::Member::default());
-            Membership::bootstrap(ids.iter().map(member).collect::<BTreeMap<_, _>>())
-        };
-        let three = members(&[1, 2, 3]);
-        for (reachable, expected) in [(3, 1), (2, 0), (1, 0)] {
-            let is_reachable = |node: &NodeId| node.get() <= reachable;
-            assert_eq!(failures_tolerated(&three, is_reachable), expected, "{reachable} of 3");
-        }
-        assert_eq!(failures_tolerated(&members(&[1, 2, 3, 4, 5]), |_| true), 2);
-    }
 }

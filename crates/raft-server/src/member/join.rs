@@ -22,6 +22,7 @@ use std::time::Duration;
 use raft_runtime::{
     ClusterId, Identity, Membership, Protection, Restored, probe, wanted_node_at_any,
 };
+use raft_service::systemd::notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,7 +31,6 @@ use crate::config::{ClusterState, Config, Url};
 use crate::member::survey::{Peer, survey};
 use crate::member::{Member, remembered, self_join, transport, trouble};
 use crate::shell::{quote, quote_path};
-use crate::telemetry::systemd::notify;
 
 /// A member's IDs, and whether the member bootstraps a cluster if it has no log yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

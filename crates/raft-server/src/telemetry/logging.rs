@@ -7,7 +7,6 @@
 //! the member's name and hexadecimal ID, such as `n1(8e9e05c52164694d)`, to match
 //! `raftctl member list`.
 
-mod json;
 mod output;
 
 use std::borrow::Cow;
@@ -18,7 +17,6 @@ use std::sync::OnceLock;
 
 use parking_lot::RwLock;
 use tracing::{Level, Metadata};
-use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
 use self::output::Output;
@@ -29,21 +27,7 @@ pub(crate) const AUDIT: &str = "audit";
 
 /// Starts logging for this process. A second call changes nothing.
 pub fn start(level: LogLevel, format: LogFormat) {
-    let filter = match level {
-        LogLevel::Debug => LevelFilter::DEBUG,
-        LogLevel::Info => LevelFilter::INFO,
-        LogLevel::Warn => LevelFilter::WARN,
-        LogLevel::Error => LevelFilter::ERROR,
-    };
-    // tracing-subscriber formats an event into a buffer and writes it with one call. stderr is not
-    // buffered, so the last lines of a member that crashes are not lost.
-    let builder = tracing_subscriber::fmt().with_max_level(filter).with_writer(Lines);
-    let started = match format {
-        LogFormat::Json => builder.json().event_format(json::EtcdJson).try_init(),
-        LogFormat::Text => builder.with_ansi(false).try_init(),
-    };
-    // This fails only if logging was already started, and then the first settings stay.
-    drop(started);
+    raft_service::logging::start_with_writer(level, format, Lines);
 }
 
 /// Names of members by id. There is one log in a process, so there is one map.

@@ -8,10 +8,7 @@
 //! equivalent, the metric is omitted, because a constant zero would silence alerts.
 
 mod applied;
-mod exposition;
-mod instruments;
 mod leaders;
-mod process;
 mod rpc;
 mod versions;
 
@@ -19,6 +16,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use raft_runtime::{Index, RoundTrips};
+pub use raft_service::metrics::{
+    CONTENT_TYPE, Counter, Exposition, Family, Gauge, Histogram, MetricKind, Series,
+};
 
 use self::leaders::SeenLeaders;
 use crate::config::{DataChecks, ETCD_VERSION, PRODUCT_VERSION};
@@ -26,13 +26,8 @@ use crate::telemetry::requests::Requests;
 
 pub(crate) use self::applied::BatchClock;
 pub use self::applied::{ApplyTimes, BySuccess};
-pub use self::exposition::{Exposition, MetricKind};
-pub use self::instruments::{Counter, Family, Gauge, Histogram, Series};
 pub use self::rpc::{CallTimer, MethodMetrics, RpcMetrics};
 pub use self::versions::ClientVersions;
-
-/// The HTTP content type of the text that [`Metrics::render`] returns.
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Declares the struct, its constructor and its rendering from one table, so that a family cannot
 /// be forgotten in one of the three.
@@ -76,7 +71,7 @@ macro_rules! families {
                 for family in &*self.node.lock() {
                     out.measured(family);
                 }
-                process::render(&mut out);
+                out.process();
                 out.into_text()
             }
         }

@@ -57,6 +57,7 @@ mod released;
 mod removal;
 mod replacing;
 mod self_operation;
+mod service;
 mod stop;
 mod system_calls;
 #[path = "../../../../crates/raft-core/tests/support/thorough.rs"]

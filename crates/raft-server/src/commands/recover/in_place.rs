@@ -9,9 +9,9 @@ use std::io;
 use std::path::Path;
 
 use raft_runtime::{ClusterId, NodeId};
+use raft_service::recovery::probes::{addresses, probe_all};
 
 use super::compare::{Comparison, Evidence, Fate, Loss, compare, label};
-use super::probes::{addresses, probe_all};
 use super::write::{Plan, copy_as_new_cluster};
 use super::{RecoverError, open, output, refuse_running, survey_directory};
 use crate::clock;
@@ -47,7 +47,8 @@ pub(crate) fn force_new_cluster(config: &Config) -> io::Result<()> {
 
     let (lost, stopped) = (BTreeSet::new(), BTreeSet::from([report.node()]));
     let answers = probe_all(&addresses(&log, &[]), &stopped, &config.ports.peers);
-    let answers = answers.map_err(|error| io::Error::other(describe_failed_probe(&error)))?;
+    let answers =
+        answers.map_err(|error| io::Error::other(describe_failed_probe(&error.into())))?;
     let evidence = Evidence {
         own: &report,
         log: &log,
@@ -97,7 +98,7 @@ fn must_miss_listed_members(config: &Config, cluster: ClusterId) -> io::Result<(
     // The IDs in the list may be outdated, and only the responses matter.
     let any = NodeId::new(1).expect("it is not zero");
     let answers = probe_all(&[(any, listed)].into(), &[any].into(), &config.ports.peers);
-    for answer in answers.map_err(io::Error::other)? {
+    for answer in answers.map_err(RecoverError::from).map_err(io::Error::other)? {
         if answer.said.is_ok_and(|found| found.cluster == cluster) {
             return Err(io::Error::other(format!(
                 "a member of this cluster is still running at {}; stop that member, or remove \

@@ -138,7 +138,7 @@ fn a_report_survives_and_a_changed_one_does_not() {
         assert!(said.contains("was changed after it was written"), "{said}");
     }
     let said = Report::decode("{}").unwrap_err();
-    assert!(said.starts_with("not a report from raftd recover survey"), "{said}");
+    assert!(said.starts_with("not a report from recover survey"), "{said}");
 }
 
 /// Two logs share everything up to where their terms part; what is only in a snapshot was

@@ -49,7 +49,7 @@ impl Files {
         if !is_enough(free_bytes) {
             return None;
         }
-        crate::commands::serve::raise_limit();
+        raft_service::open_files::raise_limit();
         SnapshotManager::open_with(Arc::new(Unnamed::default()), directory).ok().map(Self::new)
     }
 

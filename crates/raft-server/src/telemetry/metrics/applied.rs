@@ -10,8 +10,8 @@ use raft_kv::{
 use tokio::time::Instant;
 
 use super::Metrics;
-use super::exposition::{Exposition, MetricKind};
-use super::instruments::{Histogram, Series, as_float};
+use raft_service::metrics::{Exposition, Histogram, MetricKind, Series, as_float};
+
 use crate::clock;
 
 /// A pair of duration histograms, one for successes and one for failures.
@@ -296,10 +296,7 @@ mod tests {
         };
         apply(&metrics, &mut store, Command::Txn(outer));
         let counted = [&metrics.put, &metrics.range, &metrics.delete, &metrics.txn];
-        assert_eq!(
-            counted.map(crate::telemetry::metrics::instruments::Counter::value),
-            [2, 1, 1, 1]
-        );
+        assert_eq!(counted.map(raft_service::metrics::Counter::value), [2, 1, 1, 1]);
         assert_eq!(metrics.put_bytes.value().to_bits(), 8f64.to_bits());
     }
 

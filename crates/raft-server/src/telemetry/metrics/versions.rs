@@ -2,8 +2,7 @@
 
 use std::sync::OnceLock;
 
-use super::exposition::{Exposition, MetricKind};
-use super::instruments::{Counter, Series};
+use raft_service::metrics::{Counter, Exposition, MetricKind, Series};
 
 /// Requests by version. Counting takes no lock, and allocates only for a new version.
 #[derive(Debug, Default)]

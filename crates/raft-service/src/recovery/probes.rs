@@ -1,18 +1,38 @@
 //! Asks the addresses of the members who still runs there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use raft_runtime::{NodeId, ProbeError, Protection, probe};
 use tokio::task::JoinSet;
 
-use super::RecoverError;
 use super::compare::Answer;
 use super::survey::{LogFacts, Report};
 
+/// Why the probes can't tell whether the other members are down.
+#[derive(Debug)]
+pub enum ProbeFailure {
+    /// A server at a member's address uses TLS, but the probe had no peer certificates.
+    Encrypted {
+        /// The server's address.
+        address: String,
+    },
+    /// A probe failed in a way that doesn't prove that the member is down.
+    Unidentified {
+        /// The member.
+        member: NodeId,
+        /// The member's address.
+        address: String,
+        /// Why the probe failed.
+        cause: String,
+    },
+    /// The runtime for the probes can't be started.
+    Runtime(io::Error),
+}
+
 /// The addresses of all members that any survivor knows.
-pub(super) fn addresses(
+pub fn addresses(
     log: &LogFacts,
     brought: &[(String, Report)],
 ) -> BTreeMap<NodeId, BTreeSet<String>> {
@@ -30,13 +50,15 @@ pub(super) fn addresses(
 }
 
 /// Asks all addresses concurrently for the member there. The operator vouches for the `stopped`.
-pub(super) fn probe_all(
+///
+/// This function blocks, so call it outside of a tokio runtime.
+pub fn probe_all(
     addresses: &BTreeMap<NodeId, BTreeSet<String>>,
     stopped: &BTreeSet<NodeId>,
     protection: &Protection,
-) -> Result<Vec<Answer>, RecoverError> {
+) -> Result<Vec<Answer>, ProbeFailure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| RecoverError::Io { path: "tokio".into(), error })?;
+    let runtime = runtime.map_err(ProbeFailure::Runtime)?;
     runtime.block_on(async {
         let mut probes = JoinSet::new();
         for (node, addresses) in addresses {
@@ -45,10 +67,10 @@ pub(super) fn probe_all(
                 let is_stopped = stopped.contains(&node);
                 probes.spawn(async move {
                     match probe(&address, &protection, PROBE_TIME_MAX).await {
-                        Err(ProbeError::Encrypted) => Err(RecoverError::Encrypted { address }),
+                        Err(ProbeError::Encrypted) => Err(ProbeFailure::Encrypted { address }),
                         Err(error) if !is_stopped && !is_silence(&error) => {
-                            let (member, cause) = (node.get().into(), error.to_string());
-                            Err(RecoverError::Unidentified { member, address, cause })
+                            let (member, cause) = (node, error.to_string());
+                            Err(ProbeFailure::Unidentified { member, address, cause })
                         }
                         Err(error) => Ok(Answer { node, address, said: Err(error.to_string()) }),
                         Ok(said) => Ok(Answer { node, address, said: Ok(said) }),

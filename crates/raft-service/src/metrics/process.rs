@@ -17,15 +17,15 @@ pub(super) fn render(out: &mut Exposition) {
         render_stat(&stat, boot_seconds(), out);
     }
     if let Some(open) = open_files() {
-        gauge(out, "process_open_fds", "Number of open file descriptors.", open);
-        gauge(out, "os_fd_used", "The number of used file descriptors.", open);
+        out.gauge("process_open_fds", "Number of open file descriptors.", open);
+        out.gauge("os_fd_used", "The number of used file descriptors.", open);
     }
     if let Ok(limits) = Limits::from_file("/proc/self/limits") {
         let files = soft(limits.max_open_files);
-        gauge(out, "process_max_fds", "Maximum number of open file descriptors.", files);
-        gauge(out, "os_fd_limit", "The file descriptor limit.", files);
+        out.gauge("process_max_fds", "Maximum number of open file descriptors.", files);
+        out.gauge("os_fd_limit", "The file descriptor limit.", files);
         let help = "Maximum amount of virtual memory available in bytes.";
-        gauge(out, "process_virtual_memory_max_bytes", help, soft(limits.max_address_space));
+        out.gauge("process_virtual_memory_max_bytes", help, soft(limits.max_address_space));
     }
 }
 
@@ -35,18 +35,13 @@ fn render_stat(stat: &Stat, boot: Option<u64>, out: &mut Exposition) {
     out.head(name, "Total user and system CPU time spent in seconds.", MetricKind::Counter);
     out.sample(name, &[], seconds(stat.utime + stat.stime));
     let resident = as_float(stat.rss * rustix::param::page_size() as u64);
-    gauge(out, "process_resident_memory_bytes", "Resident memory size in bytes.", resident);
+    out.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", resident);
     let virtual_bytes = as_float(stat.vsize);
-    gauge(out, "process_virtual_memory_bytes", "Virtual memory size in bytes.", virtual_bytes);
+    out.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", virtual_bytes);
     if let Some(boot) = boot {
         let help = "Start time of the process since unix epoch in seconds.";
-        gauge(out, "process_start_time_seconds", help, as_float(boot) + seconds(stat.starttime));
+        out.gauge("process_start_time_seconds", help, as_float(boot) + seconds(stat.starttime));
     }
-}
-
-fn gauge(out: &mut Exposition, name: &str, help: &str, value: f64) {
-    out.head(name, help, MetricKind::Gauge);
-    out.sample(name, &[], value);
 }
 
 /// When this machine started, in seconds since 1970.

@@ -1,4 +1,4 @@
-//! Reads the system clocks. All server code that needs the current time gets it here.
+//! Reads the system clocks. A service and `raftd` get the current time only from here.
 
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime};
@@ -23,7 +23,7 @@ pub fn unix_millis() -> u64 {
 }
 
 /// Returns the Unix time in seconds, for files that operators read later. The only decision based
-/// on it is whether a JWT has expired, as RFC 7519 requires.
+/// on it is whether a credential, such as a JWT, has expired.
 #[expect(clippy::disallowed_methods, reason = "the one clock of this host")]
 pub fn unix_seconds() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);

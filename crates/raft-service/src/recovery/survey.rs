@@ -1,4 +1,4 @@
-//! The report that `raftd recover survey` writes for a survivor's data directory.
+//! The report that `recover survey` writes for a survivor's data directory.
 //!
 //! A report is a JSON document. You create one on each survivor and copy it to the machine where
 //! you recover the cluster. It contains what the comparison needs: the member's identity, term,
@@ -9,10 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
+use std::{fs, io};
 
 use raft_runtime::{
-    ClusterId, EntryId, GroupId, Identity, Incarnation, Index, Member, Membership, NodeId, Peer,
-    RealDisk, Restored, StorageError, SyncMode, Term, inspect,
+    ClusterId, Disk as _, EntryId, GroupId, Identity, Incarnation, Index, Member, Membership,
+    NodeId, Peer, RealDisk, Restored, StorageError, SyncMode, Term, inspect,
 };
 use serde_json::{Value, json};
 use sha1::{Digest as _, Sha1};
@@ -84,7 +85,7 @@ impl LogFacts {
     }
 
     /// Whether the disk is empty or was just restored, so that it knows of no acknowledged write.
-    pub(super) fn has_had_no_leader(&self) -> bool {
+    pub fn has_had_no_leader(&self) -> bool {
         self.membership.id() == EntryId::ZERO && self.last == self.covered
     }
 
@@ -225,7 +226,7 @@ impl Report {
     /// Returns a message if the report is malformed, was modified, or has an unsupported version.
     /// The message doesn't include the file name.
     pub fn decode(text: &str) -> Result<Self, String> {
-        let no_report = |error| format!("not a report from raftd recover survey: {error}");
+        let no_report = |error| format!("not a report from recover survey: {error}");
         let mut body: Value =
             serde_json::from_str(text).map_err(|error| no_report(error.to_string()))?;
         let stored = body.as_object_mut().and_then(|fields| fields.remove("checksum"));
@@ -260,6 +261,26 @@ impl Report {
             surveyed: body["surveyed"].as_u64()?,
             log,
         })
+    }
+}
+
+/// Checks that no process has locked a data directory. If no lock can be taken at all, as on a disk
+/// that has become read-only, no member runs there either.
+///
+/// # Errors
+///
+/// Returns [`StorageError::Locked`] if a member is running in the directory.
+pub fn check_stopped(directory: &Path) -> Result<(), StorageError> {
+    let path = directory.join("LOCK");
+    if !path.exists() {
+        return Ok(());
+    }
+    match RealDisk.lock(&path) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            let holder = fs::read_to_string(&path).unwrap_or_default().trim().to_owned();
+            Err(StorageError::Locked { path, holder })
+        }
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 

@@ -55,6 +55,18 @@ impl Exposition {
         }
     }
 
+    /// Writes the metrics of this process, such as its memory, CPU time, and open files. A system
+    /// without `/proc` has none.
+    pub fn process(&mut self) {
+        super::process::render(self);
+    }
+
+    /// Writes a gauge that has a single sample.
+    pub fn gauge(&mut self, name: &str, help: &str, value: f64) {
+        self.head(name, help, MetricKind::Gauge);
+        self.sample(name, &[], value);
+    }
+
     /// Writes the HELP and TYPE lines that start a metric family.
     pub fn head(&mut self, name: &str, help: &str, kind: MetricKind) {
         let help = help.replace('\\', "\\\\").replace('\n', "\\n");

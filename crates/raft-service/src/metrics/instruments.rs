@@ -265,6 +265,6 @@ fn add_float(bits: &AtomicU64, value: f64) {
 
 /// Prometheus knows floats only; counts above 2^53 lose their last digits, as everywhere.
 #[expect(clippy::cast_precision_loss, reason = "the format has no integers")]
-pub(super) fn as_float(count: u64) -> f64 {
+pub fn as_float(count: u64) -> f64 {
     count as f64
 }

@@ -16,7 +16,7 @@ use raft_runtime::Term;
 const ELECTIONS_MARGIN: u64 = 1_000;
 
 /// Returns the first term for data that was written up to the term `source`.
-pub(super) fn first_term(source: Term, unix_millis: u64) -> Term {
+pub fn first_term(source: Term, unix_millis: u64) -> Term {
     // Members reject terms near the end of the range, which only corrupted data can have.
     let above_source = source.get().saturating_add(ELECTIONS_MARGIN).min(u64::MAX / 4);
     Term::new(above_source.max(unix_millis))

@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 
 use raft_runtime::{EntryId, Identity, Index, Membership, NodeId, Term};
 
+use super::hexadecimal;
 use super::survey::{LogFacts, Report};
-use crate::config::ids::MemberId;
 
 /// The result of probing a member's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -214,12 +214,12 @@ fn loss(
 
 /// Formats a member's ID as `raftctl member list` shows it, followed by the member's address.
 pub fn label(membership: &Membership, node: NodeId) -> String {
-    let id = MemberId::from(node.get());
+    let id = hexadecimal(node);
     match membership.members().get(&node).map(|member| &member.address) {
         Some(address) if !address.is_empty() => {
             format!("{id} ({})", String::from_utf8_lossy(address))
         }
-        Some(_) | None => id.to_string(),
+        Some(_) | None => id,
     }
 }
 
@@ -270,7 +270,7 @@ fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
     for (place, (file, report)) in brought.iter().enumerate() {
         if report.owner.cluster != own.owner.cluster {
             let (theirs, ours) = (report.owner.cluster, own.owner.cluster);
-            let node = MemberId::from(report.node().get());
+            let node = hexadecimal(report.node());
             refusals.push(refusal(
                 "other-cluster",
                 format!(
@@ -279,7 +279,7 @@ fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
                 ),
             ));
         } else if report.log.as_ref().is_ok_and(|other| !log.is_comparable_with(other)) {
-            let node = MemberId::from(report.node().get());
+            let node = hexadecimal(report.node());
             refusals.push(refusal(
                 "other-history",
                 format!(
@@ -293,14 +293,14 @@ fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
                 "stale",
                 format!(
                     "{file} is this member's report, but {} has changed since it was written; stop \
-                     raftd on all members and run raftd recover survey again",
+                     all members and run recover survey again",
                     own.directory
                 ),
             ));
         } else if let Some((other, _)) =
             brought[..place].iter().find(|(_, other)| other.owner.peer.node == report.node())
         {
-            let node = MemberId::from(report.node().get());
+            let node = hexadecimal(report.node());
             refusals.push(refusal(
                 "twice",
                 format!("{other} and {file} are both reports from member {node}; remove one"),
@@ -311,7 +311,7 @@ fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
         *node == own.node() || brought.iter().any(|(_, report)| report.node() == *node)
     };
     for node in lost.iter().filter(|node| has_disk(node)) {
-        let node = MemberId::from(node.get());
+        let node = hexadecimal(*node);
         let sentence = format!(
             "--lost {node} names a member whose disk survived; remove the flag or that member's \
              report"
@@ -365,13 +365,13 @@ fn log_refused(
         let sentence = format!(
             "this member ({}) is not in the cluster's latest membership; recover from a current \
              member and omit this member's report",
-            MemberId::from(own.node().get())
+            hexadecimal(own.node())
         );
         refusals.push(refusal("no-member", sentence));
     }
     let is_known = |node| logs.iter().any(|(.., log)| log.membership.members().contains_key(node));
     for node in lost.iter().filter(|node| !is_known(*node)) {
-        let node = MemberId::from(node.get());
+        let node = hexadecimal(*node);
         let sentence = format!("--lost {node}: no member has this ID");
         refusals.push(refusal("unknown", sentence));
     }
@@ -479,7 +479,7 @@ fn repair_refused(
 
 /// A member and its cluster, with the id in hexadecimal as `--lost` and `member list` have it.
 pub(super) fn owner_label(owner: Identity) -> String {
-    format!("member {} of cluster {}", MemberId::from(owner.peer.node.get()), owner.cluster)
+    format!("member {} of cluster {}", hexadecimal(owner.peer.node), owner.cluster)
 }
 
 /// `a`, `a and b`, `a, b and c`.
@@ -520,7 +520,7 @@ fn living_refused(
                 "running",
                 format!(
                     "member {who} is running, so its report is out of date; stop the member and \
-                     run raftd recover survey on it again"
+                     run recover survey on it again"
                 ),
             ));
         } else if found.cluster != own.owner.cluster && !lost.contains(node) {

@@ -5,9 +5,30 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+/// How long a member waits for a quorum before it reports that it has started, as in etcd.
+const UNREADY_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Waits for `ready`, and then tells the service manager that this member has started.
+///
+/// systemd kills a service of `Type=notify` that doesn't send `READY=1` in time. If that happened
+/// to the first members of a cluster, the others would never get a quorum. So this function also
+/// sends `READY=1` after five seconds of waiting, with a status that says so.
+pub async fn notify_when_ready(ready: impl Future<Output = ()>, status: &str) {
+    let mut ready = pin!(ready);
+    if timeout(UNREADY_TIME_MAX, ready.as_mut()).await.is_err() {
+        notify("READY=1\nSTATUS=waiting for a quorum");
+        ready.await;
+    }
+    notify(&format!("READY=1\nSTATUS={status}"));
+}
 
 /// Sends a state to the service manager, if there is one.
-pub(crate) fn notify(state: &str) {
+pub fn notify(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&socket, state) {
         tracing::warn!(?socket, %error, "cannot notify the service manager at NOTIFY_SOCKET");

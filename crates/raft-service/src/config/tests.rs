@@ -1,0 +1,78 @@
+//! Defaults, and the messages for settings that are missing, invalid, or unsafe.
+
+use super::*;
+
+const ALONE: &str = "id = 1\nmembers = 1=127.0.0.1:7000\ndata_dir = data/\n";
+
+fn read(text: &str) -> Result<Config, ServiceError> {
+    Config::read(table::empty_settings(&[]).text("a.conf", text))
+}
+
+fn problems(text: &str) -> Vec<String> {
+    let Err(ServiceError::Settings(problems)) = read(text) else { panic!("{text} is valid") };
+    problems
+}
+
+#[test]
+fn the_defaults_are_safe() {
+    let config = read(ALONE).unwrap();
+    assert_eq!(config.raft.founding, Some(Founding::Unanimous));
+    assert_eq!(config.peers.listen, "127.0.0.1:7000");
+    assert_eq!(config.peers.protection, Protection::ThisMachine);
+    assert!(config.clients.is_none() && config.listen_monitoring.is_none());
+    assert_eq!(config.data_dir.to_str(), Some("data"));
+}
+
+#[test]
+fn all_missing_settings_are_reported_together() {
+    let problems = problems("heartbeat_interval = fast");
+    let starts = ["id is required", "members is required", "a.conf:1: invalid", "data_dir is"];
+    assert_eq!(problems.len(), starts.len(), "{problems:?}");
+    for (problem, start) in problems.iter().zip(starts) {
+        assert!(problem.starts_with(start), "{problem}");
+    }
+}
+
+#[test]
+fn each_mistake_has_one_message() {
+    for (line, expected) in [
+        ("listen_peers = 0.0.0.0:7000", "set peer_plaintext = true"),
+        ("listen_clients = [::]:7001", "set client_plaintext = true"),
+        ("peer_cert_file = a.crt", "must be set together"),
+        ("peer_allowed_names = node", "needs TLS"),
+        ("peer_cert_file=a\npeer_key_file=b\npeer_ca_file=c\npeer_plaintext=true", "contradicts"),
+        ("peer_plaintext = yes", "a.conf:4: invalid peer_plaintext \"yes\""),
+        ("listen_monitoring = 9000", "expected a host and a port"),
+        ("members = 1=127.0.0.1:7000, 2=http://b:7000", "invalid address \"http://b:7000\" of 2"),
+        ("id = 2", "members has no address for this node"),
+        ("log_level = loud", "expected debug, info, warn, or error"),
+        ("datadir = data", "a.conf:4: unknown setting datadir"),
+    ] {
+        let problems = problems(&format!("{ALONE}{line}"));
+        assert!(problems.len() == 1 && problems[0].contains(expected), "{line}: {problems:?}");
+    }
+}
+
+#[test]
+fn a_joining_node_needs_no_members() {
+    let config = read("id = 4\njoin = true\naddress = localhost:7004\ndata_dir = data").unwrap();
+    assert!(config.raft.initial_members().is_empty());
+    assert_eq!(config.peers.listen, "localhost:7004");
+}
+
+#[test]
+fn the_transport_carries_the_largest_command() {
+    let large = "command_bytes_max = 40MiB\nuncommitted_bytes_max = 256MiB";
+    let config = read(&format!("{ALONE}{large}")).unwrap();
+    assert!(config.peers.frame_bytes_max > 40 << 20);
+}
+
+#[test]
+fn the_manual_describes_every_setting_of_the_service() {
+    let manual = include_str!("../../../../docs/library/production.md");
+    for (heading, rows) in &table::SECTIONS[..4] {
+        for row in *rows {
+            assert!(manual.contains(&format!("`{}`", row.name)), "{heading}: {}", row.name);
+        }
+    }
+}

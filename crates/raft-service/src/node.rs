@@ -1,0 +1,156 @@
+//! Starts a service's node with its ports and background tasks, and stops it again.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use raft_runtime::{FileStorage, Halted, Raft, StartError, TcpTransport};
+use tokio::net::TcpListener;
+use tokio::task::{JoinSet, spawn_blocking};
+
+use crate::config::Config;
+use crate::error::{BoxError, ServiceError};
+use crate::monitoring::Monitor;
+use crate::service::Service;
+use crate::systemd::notify;
+
+/// A running node, as the application's tasks see it. It's cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Node<H> {
+    handle: H,
+    raft: Raft,
+    monitor: Monitor,
+    config: Arc<Config>,
+}
+
+impl<H> Node<H> {
+    /// Returns the handle through which you propose commands and read the state.
+    pub fn handle(&self) -> &H {
+        &self.handle
+    }
+
+    /// Returns the handle for status and membership changes.
+    pub fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    /// Returns the node's metrics and health probes.
+    pub fn monitor(&self) -> &Monitor {
+        &self.monitor
+    }
+
+    /// Returns the node's settings.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+}
+
+/// A node together with its background tasks, as [`Service::start`] returns it.
+#[derive(Debug)]
+#[must_use = "dropping this value cancels the node's background tasks; call `run_until`"]
+pub struct Running<H> {
+    node: Node<H>,
+    /// If one of these fails, the node shuts down. They are canceled once it has stopped.
+    tasks: JoinSet<Result<(), BoxError>>,
+}
+
+impl<H: Clone + Send + Sync + 'static> Service<H> {
+    /// Loads the node's data, opens its ports, and starts its tasks on the current tokio runtime.
+    ///
+    /// Use this instead of [`main`](Self::main) if your application has its own command line. It
+    /// doesn't set up [logging](crate::logging), [signals](crate::shutdown), or the
+    /// [limit of open files](crate::open_files), because those belong to the whole process.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a certificate or the data directory is unusable, or if a port can't be
+    /// opened.
+    pub async fn start(self, config: Config) -> Result<Running<H>, ServiceError> {
+        config.check_files()?;
+        // These ports are opened first, so that a mistake shows before a large state is loaded.
+        let monitoring = listen("listen_monitoring", config.listen_monitoring.as_deref()).await?;
+
+        let (config, replicate, adjust) = (Arc::new(config), self.replicate, self.adjust_builder);
+        let own = Arc::clone(&config);
+        let loading = spawn_blocking(move || {
+            let builder = Raft::builder(own.raft.clone())
+                .storage(FileStorage::open(&own.data_dir).map_err(StartError::Storage)?)
+                .transport(TcpTransport::new(own.peers.clone()));
+            replicate(adjust(builder), &own.data_dir)
+        });
+        let handle = loading.await.map_err(|error| ServiceError::Task(error.into()))??;
+        let raft = (self.raft_of)(&handle).clone();
+        if let (Some(serve_clients), Some(port)) = (self.serve_clients, &config.clients)
+            && let Err(error) = serve_clients(&handle, port.listener.clone())
+        {
+            raft.shutdown().await;
+            return Err(error.into());
+        }
+
+        let monitor = Monitor::new(raft.clone());
+        let node = Node { handle, raft, monitor, config };
+        let mut running = Running { node: node.clone(), tasks: JoinSet::new() };
+        running.spawn(node.monitor.clone().watch_certificates(node.config.tls_in_use()));
+        if let Some(listener) = monitoring {
+            running.spawn(node.monitor.clone().serve(listener));
+        }
+        for task in self.tasks {
+            running.tasks.spawn(task(node.clone()));
+        }
+        Ok(running)
+    }
+}
+
+/// Opens the port that a setting names, if the setting has a value.
+async fn listen(setting: &str, address: Option<&str>) -> Result<Option<TcpListener>, ServiceError> {
+    let Some(address) = address else { return Ok(None) };
+    let failed = ServiceError::io(format!("cannot listen at {address} ({setting})"));
+    TcpListener::bind(address).await.map(Some).map_err(failed)
+}
+
+impl<H> Running<H> {
+    /// Returns the node.
+    pub fn node(&self) -> &Node<H> {
+        &self.node
+    }
+
+    /// Runs the node until `stop` completes, and then shuts it down. If the node is the leader, it
+    /// first hands leadership to another member.
+    ///
+    /// # Errors
+    ///
+    /// Returns early with [`ServiceError::Removed`] or [`ServiceError::Halted`] if the node stops
+    /// by itself, and with [`ServiceError::Task`] if a task fails.
+    pub async fn run_until(mut self, stop: impl Future<Output = ()>) -> Result<(), ServiceError> {
+        let (raft, mut stop) = (&self.node.raft, pin!(stop));
+        let failure = loop {
+            tokio::select! {
+                () = &mut stop => break None,
+                _ = raft.stopped() => break None,
+                Some(ended) = self.tasks.join_next() => {
+                    if let Err(error) = ended.unwrap_or_else(|panic| Err(panic.into())) {
+                        break Some(ServiceError::Task(error));
+                    }
+                }
+            }
+        };
+        notify("STOPPING=1");
+        raft.shutdown().await;
+        self.tasks.shutdown().await;
+        // Tasks often fail because the node has stopped, so the node's own reason comes first.
+        match raft.stopped().await {
+            Ok(()) => failure.map_or(Ok(()), Err),
+            Err(Halted::Removed) => Err(ServiceError::Removed),
+            Err(halted) => {
+                Err(ServiceError::Halted(raft.stop_reason().unwrap_or_else(|| halted.to_string())))
+            }
+        }
+    }
+
+    /// Runs a task that can't fail until the node has stopped.
+    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(async {
+            task.await;
+            Ok(())
+        });
+    }
+}

@@ -1,0 +1,54 @@
+//! The parts of a recovery from quorum loss, which a service's `recover` command and
+//! `raftd recover` share.
+//!
+//! Suppose that three of five members lose their disks. The other two can't elect a leader, so one
+//! of them has to become the only member of a new cluster. Choosing the wrong one loses writes, and
+//! leaving the old cluster alive would give clients two different states. So a recovery has these
+//! steps:
+//!
+//! 1. Each survivor describes its log in a report ([`survey`]).
+//! 2. The chosen survivor asks who still runs at the members' addresses ([`probes`]).
+//! 3. It [`compare`]s the logs, and refuses if another log is newer or if a quorum still exists.
+//!    The operator reads the result as a plan ([`output`]).
+//! 4. It copies its log into a new directory with a new cluster ID ([`next_cluster`]), and puts a
+//!    [`fence`] on the old directory.
+
+pub mod compare;
+pub mod fence;
+pub mod output;
+pub mod probes;
+pub mod survey;
+mod term;
+
+use raft_runtime::{ClusterId, Identity, NodeId};
+use sha1::{Digest as _, Sha1};
+
+pub use self::term::first_term;
+
+/// Returns the ID of the cluster that a recovery creates from the disk `old`.
+///
+/// The lower half stays, because `raftctl` and etcd's clients see only that half. The upper half is
+/// derived from the disk and the time, so that the members of two recoveries never form one cluster
+/// with two different logs.
+pub fn next_cluster(old: Identity, number: u64, now: u64) -> ClusterId {
+    let seen = old.cluster.get() & u128::from(u64::MAX);
+    ClusterId::new(u128::from(recovered_half(old, number, now)) << 64 | seen)
+}
+
+/// Computes the upper half of a recovered cluster's ID. Clients see only the lower half.
+///
+/// The result is the first eight bytes of a SHA-1 hash. Its input is the old cluster ID and the
+/// surviving disk's ID (sixteen bytes each), followed by the recovery number and the time in
+/// seconds (eight bytes each). All numbers are big-endian.
+pub fn recovered_half(old: Identity, number: u64, now: u64) -> u64 {
+    let mut bytes = old.cluster.get().to_be_bytes().to_vec();
+    bytes.extend(old.peer.incarnation.get().to_be_bytes());
+    bytes.extend(number.to_be_bytes());
+    bytes.extend(now.to_be_bytes());
+    Sha1::digest(bytes).iter().take(8).fold(0, |half, byte| (half << 8) | u64::from(*byte))
+}
+
+/// Formats a member's ID as `raftctl member list` shows it.
+pub(crate) fn hexadecimal(node: NodeId) -> String {
+    format!("{:x}", node.get())
+}

@@ -1,0 +1,215 @@
+//! `Service`: an application's description of itself, from which this crate makes its `main`.
+
+use std::fmt;
+use std::fs::DirBuilder;
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::pin::Pin;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use raft_runtime::database::{Database, ReplicatedDatabase};
+use raft_runtime::remote::{Action, Caller, DatabaseQueries, Listener, Queries};
+use raft_runtime::{Builder, FatalError, Raft, Replicated, Settings, StartError, State};
+
+use crate::config::Config;
+use crate::config::table::{self, Setting};
+use crate::error::{BoxError, ServiceError};
+use crate::node::Node;
+
+/// A replicated application, ready to run as a process.
+///
+/// Create one with [`Service::state`] or [`Service::database`], and call [`main`](Self::main). `H`
+/// is the handle through which the application reads and writes its data: [`Replicated`] or
+/// [`ReplicatedDatabase`].
+///
+/// # Examples
+///
+/// This service lets every client read, and only the client named `checkout` write:
+///
+/// ```no_run
+/// use raft_runtime::remote::{Action, Queries};
+/// use raft_service::Service;
+///
+/// fn run<Stock: Queries + Default>() -> std::process::ExitCode {
+///     Service::state("stock", Stock::default)
+///         .with_clients(|caller, action| {
+///             action == Action::Query || caller.name.as_deref() == Some("checkout")
+///         })
+///         .main()
+/// }
+/// ```
+#[must_use = "a service does nothing until you call `main` or `start`"]
+pub struct Service<H> {
+    pub(crate) name: &'static str,
+    pub(crate) version: &'static str,
+    pub(crate) own_settings: Vec<Setting>,
+    /// Starts the node, given its builder and its data directory.
+    pub(crate) replicate: Replicate<H>,
+    pub(crate) raft_of: fn(&H) -> &Raft,
+    pub(crate) adjust_builder: Box<dyn FnOnce(Builder) -> Builder + Send>,
+    pub(crate) serve_clients: Option<ServeClients<H>>,
+    pub(crate) tasks: Vec<Task<H>>,
+}
+
+type Replicate<H> = Box<dyn FnOnce(Builder, &Path) -> Result<H, StartError> + Send>;
+type ServeClients<H> = Box<dyn FnOnce(&H, Listener) -> Result<SocketAddr, StartError> + Send>;
+type Task<H> = Box<dyn FnOnce(Node<H>) -> TaskFuture + Send>;
+type TaskFuture = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send>>;
+
+impl<S: State> Service<Replicated<S>> {
+    /// Creates a service that replicates a [`State`]. `initial` returns the state of a new group,
+    /// which must be the same on every node.
+    ///
+    /// `name` is the name of the program. It's also the prefix of the environment variables, so a
+    /// service named `stock` reads `STOCK_DATA_DIR`.
+    pub fn state(name: &'static str, initial: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        Self::new(name, Box::new(move |builder, _| builder.replicate(initial())), Replicated::raft)
+    }
+}
+
+impl<S: Queries> Service<Replicated<S>> {
+    /// Serves [remote clients](raft_runtime::remote) at the address in the setting
+    /// `listen_clients`.
+    ///
+    /// The node calls `allows` for every request and rejects the request if it returns `false`. The
+    /// function must not block.
+    pub fn with_clients(
+        mut self,
+        allows: impl Fn(&Caller, Action) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.serve_clients = Some(Box::new(|state, listener| {
+            state.serve_clients(listener, move |caller, _, action| allows(caller, action))
+        }));
+        self
+    }
+}
+
+impl<D: Database> Service<ReplicatedDatabase<D>> {
+    /// Creates a service that replicates a [`Database`]. `name` works as in [`Service::state`].
+    ///
+    /// `open` opens or creates the database. It receives an existing directory, `database` inside
+    /// the data directory. Keep the database's files there, so that they always stay together with
+    /// the log that they belong to.
+    pub fn database<E: Into<FatalError>>(
+        name: &'static str,
+        open: impl Fn(&Path) -> Result<D, E> + Send + Sync + 'static,
+    ) -> Self {
+        let open = Arc::new(move |data_dir: &Path| -> Result<D, FatalError> {
+            let directory = data_dir.join("database");
+            DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(|error| {
+                FatalError::new(format!("cannot create {}: {error}", directory.display()))
+            })?;
+            open(&directory).map_err(Into::into)
+        });
+        let replicate = move |builder: Builder, data_dir: &Path| {
+            let data_dir = data_dir.to_owned();
+            builder.replicate_database(move || open(&data_dir))
+        };
+        Self::new(name, Box::new(replicate), ReplicatedDatabase::raft)
+    }
+}
+
+impl<D: DatabaseQueries> Service<ReplicatedDatabase<D>> {
+    /// Serves [remote clients](raft_runtime::remote) at the address in the setting
+    /// `listen_clients`. `allows` decides each request, as it does for a [`State`].
+    pub fn with_clients(
+        mut self,
+        allows: impl Fn(&Caller, Action) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.serve_clients = Some(Box::new(|database, listener| {
+            database.serve_clients(listener, move |caller, _, action| allows(caller, action))
+        }));
+        self
+    }
+}
+
+impl<H: Clone + Send + Sync + 'static> Service<H> {
+    fn new(name: &'static str, replicate: Replicate<H>, raft_of: fn(&H) -> &Raft) -> Self {
+        Self {
+            name,
+            version: "(unknown version)",
+            own_settings: Vec::new(),
+            replicate,
+            raft_of,
+            adjust_builder: Box::new(|builder| builder),
+            serve_clients: None,
+            tasks: Vec::new(),
+        }
+    }
+
+    /// Sets the version that `--version` and the log show, usually `env!("CARGO_PKG_VERSION")`.
+    pub fn with_version(self, version: &'static str) -> Self {
+        Self { version, ..self }
+    }
+
+    /// Declares a setting of your own, such as `listen_http`. It works as a flag, a variable, and a
+    /// line in the file, and you read it with [`Config::setting`].
+    ///
+    /// # Panics
+    ///
+    /// Panics if a setting with this name already exists.
+    pub fn with_setting(mut self, name: &'static str, help: &'static str) -> Self {
+        assert!(self.settings().names().all(|known| known != name), "{name} is already a setting");
+        self.own_settings.push(table::setting(name, "VALUE", help));
+        self
+    }
+
+    /// Adjusts the node's [`Builder`] before the node starts, for options that aren't settings,
+    /// such as [`Builder::reserve_for`].
+    pub fn with_builder(
+        mut self,
+        adjust: impl FnOnce(Builder) -> Builder + Send + 'static,
+    ) -> Self {
+        let earlier = self.adjust_builder;
+        self.adjust_builder = Box::new(|builder| adjust(earlier(builder)));
+        self
+    }
+
+    /// Runs a task, such as your own HTTP server, alongside the node.
+    ///
+    /// The task starts once the node has loaded its data, and it's canceled when the node has
+    /// stopped. If the task returns an error or panics, the service shuts down and exits with 1.
+    pub fn with_task<F>(mut self, task: impl FnOnce(Node<H>) -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = Result<(), BoxError>> + Send + 'static,
+    {
+        self.tasks.push(Box::new(|node| Box::pin(task(node))));
+        self
+    }
+
+    /// Runs the command that the program's arguments name, and returns the exit status.
+    ///
+    /// This method starts its own tokio runtime, so call it from a plain `fn main`, without
+    /// `#[tokio::main]`.
+    pub fn main(self) -> ExitCode {
+        crate::commands::run(self)
+    }
+
+    /// Returns empty settings that accept all of this service's names. Add your sources to them,
+    /// and pass the result to [`config`](Self::config).
+    pub fn settings(&self) -> Settings {
+        table::empty_settings(&self.own_settings)
+    }
+
+    /// Validates settings that started out as [`settings`](Self::settings).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ServiceError::Settings`] with a message for each problem.
+    pub fn config(&self, settings: Settings) -> Result<Config, ServiceError> {
+        let config = Config::read(settings)?;
+        if config.clients.is_some() && self.serve_clients.is_none() {
+            let problem = format!("{} has no remote clients; remove listen_clients", self.name);
+            return Err(ServiceError::Settings(vec![problem]));
+        }
+        Ok(config)
+    }
+}
+
+impl<H> fmt::Debug for Service<H> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Service").field("name", &self.name).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,1 @@
+//! A service that is built on `raft-service`, as real processes.
