@@ -242,7 +242,11 @@ impl Worker {
         match job {
             Job::Apply(apply) => {
                 let took = self.entry_nanos * apply.entries().len() as u64;
-                Duration::from_nanos(took) <= QUICK_MAX && self.applier.is_quick(apply)
+                // A fingerprint may clone the whole state, even after an entry without a command.
+                let applied = self.applier.applied().index;
+                let last = apply.entries().last().map_or(applied, |entry| entry.id.index);
+                let freezes = self.comparisons.is_due_between(applied, last);
+                Duration::from_nanos(took) <= QUICK_MAX && !freezes && self.applier.is_quick(apply)
             }
             Job::Read { query, .. } => *query == Query::Barrier,
             Job::CompareReadIndex(_) => true,

@@ -49,6 +49,14 @@ impl Comparisons {
         Self { entries, next: Index::ZERO, due_at: Time::ZERO, state: Arc::new(state) }
     }
 
+    /// Whether the state is frozen for a fingerprint on the way from entry `applied` to `last`.
+    pub(crate) fn is_due_between(&self, applied: Index, last: Index) -> bool {
+        // Until the first call of `advance`, no fingerprint is planned.
+        let next =
+            if applied < self.next { self.next } else { next_index(applied, self.entries, 0) };
+        next <= last
+    }
+
     /// Hashes the state that the applier has frozen, if any, and tells it the next entry.
     pub(crate) fn advance(&mut self, applier: &mut Applier, pool: &Pool, now: Time) {
         let last = applier.applied().index;
