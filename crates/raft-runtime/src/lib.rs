@@ -114,7 +114,8 @@
 //! | *snapshot* | Writes snapshots and starts fetching snapshots from peers |
 //! | *apply* | Runs slow state machine commands |
 //! | *tasks* | Runs the tasks that a state machine spawns, until the node stops |
-//! | *clients* | Runs the remote clients and listeners of the whole process |
+//! | *clients* | Runs the connections of all remote clients and listeners in the process |
+//! | *calls* | Handles the requests that those listeners receive, including queries |
 //!
 //! Apply threads start on demand, and so does a helper thread that frees large deleted files.
 

@@ -54,37 +54,17 @@ mod connection;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod group;
+mod identity;
 mod listener;
 mod open_files;
 mod route;
 mod serve;
 mod service;
+mod threads;
 mod wire;
-
-use std::sync::OnceLock;
-
-use tokio::runtime::{Builder, Runtime};
 
 pub use self::client::{Client, ConnectError};
 pub use self::group::{Remote, RemoteDatabase, RemoteState};
 pub use self::listener::{Action, Caller, Listener};
 pub use self::open_files::{ConnectionPermit, TooManyConnections, connections_for_clients};
 pub use self::service::{DatabaseQueries, Queries, Served};
-
-const THREADS_MAX: usize = 8;
-
-/// Runs the connections of all clients and listeners of a process. So they neither delay the
-/// heartbeats of a node, nor depend on the runtime of the program.
-fn runtime() -> std::io::Result<&'static Runtime> {
-    static RUNTIME: OnceLock<Runtime> = OnceLock::new();
-    if let Some(runtime) = RUNTIME.get() {
-        return Ok(runtime);
-    }
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).clamp(2, THREADS_MAX);
-    let mut builder = Builder::new_multi_thread();
-    let new = builder.worker_threads(threads).thread_name("raft-clients").enable_all().build()?;
-    if let Err(second) = RUNTIME.set(new) {
-        second.shutdown_background();
-    }
-    runtime()
-}

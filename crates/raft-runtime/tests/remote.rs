@@ -1,8 +1,10 @@
 //! Clients that are no members, and the feed, on nodes with one group.
 
+mod addresses;
 mod clients;
 mod feed;
 mod strangers;
+mod threads;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -214,6 +214,17 @@ pub(super) async fn open(
 ) -> Result<Socket, DialError> {
     // A lookup that takes longer goes on, and a later attempt has its answer.
     let addresses = resolve(address, limit).await.map_err(DialError::Connect)?;
+    open_resolved(security, address, addresses, packets, limit).await
+}
+
+/// Like [`open`], but tries the given `addresses` of the name, in their order.
+pub(super) async fn open_resolved(
+    security: &TransportSecurity,
+    address: &str,
+    addresses: Vec<SocketAddr>,
+    packets: PacketSize,
+    limit: Duration,
+) -> Result<Socket, DialError> {
     let stream = match timeout(limit, connect_any(addresses, packets)).await {
         Ok(connected) => connected.map_err(DialError::Connect)?,
         Err(_) => return Err(DialError::Slow(limit)),

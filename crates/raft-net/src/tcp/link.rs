@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::dial::{DialError, open};
+use super::dial::{DialError, open_resolved};
 use super::listeners::Listeners;
 use super::peer::PacketSize;
 use super::security::{ReadHalf, Socket, TransportSecurity, WriteHalf};
@@ -144,23 +144,38 @@ impl Dialer {
     }
 
     /// An error of the kind `InvalidData` lasts until a setting is changed.
-    pub async fn dial(&self, address: &str) -> io::Result<Link> {
+    ///
+    /// `turn` counts the earlier attempts. If the name has several addresses, each attempt starts
+    /// with another one, because they may belong to different nodes.
+    pub async fn dial(&self, address: &str, turn: usize) -> io::Result<Link> {
         if address.contains('/') {
             return Err(invalid("expected HOST:PORT, not a URL"));
         }
         let resolved = resolve(address, HANDSHAKE_TIME_MAX).await?;
-        if !resolved.into_iter().all(|at| self.protection.suffices(at)) {
+        if !resolved.iter().all(|at| self.protection.suffices(*at)) {
             return Err(invalid(
                 "the address is not on this machine: connect with TLS, or explicitly allow \
                  plaintext",
             ));
         }
-        match open(&self.security, address, PacketSize::Large, HANDSHAKE_TIME_MAX).await {
+        let (resolved, limit) = (in_turn(resolved, turn), HANDSHAKE_TIME_MAX);
+        match open_resolved(&self.security, address, resolved, PacketSize::Large, limit).await {
             Ok(socket) => Ok(Link::new(socket, Kind::Reply, Kind::Call)),
             Err(DialError::Handshake(error)) if error.is_tls_mismatch() => Err(invalid(error)),
             Err(error) => Err(io::Error::other(error.to_string())),
         }
     }
+}
+
+/// Orders a name's addresses for an attempt. The first attempt keeps the resolver's preference.
+fn in_turn(mut addresses: Vec<SocketAddr>, turn: usize) -> Vec<SocketAddr> {
+    if turn > 0 {
+        // A name server may rotate its records too, which could cancel out this rotation.
+        addresses.sort_unstable();
+        let first = turn.checked_rem(addresses.len()).unwrap_or(0);
+        addresses.rotate_left(first);
+    }
+    addresses
 }
 
 fn invalid(error: impl std::fmt::Display) -> io::Error {
@@ -264,5 +279,19 @@ impl Writer {
             timeout(STALL_MAX, self.socket.flush()).await??;
             frames.clear();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_attempts_start_with_each_address_of_a_name_however_its_records_are_ordered() {
+        let first = |ports: [u16; 3], turn| {
+            in_turn(ports.map(|port| ([127, 0, 0, 1], port).into()).to_vec(), turn)[0].port()
+        };
+        assert_eq!(first([3, 1, 2], 0), 3);
+        assert_eq!([first([3, 1, 2], 1), first([2, 3, 1], 2), first([1, 2, 3], 3)], [2, 3, 1]);
     }
 }

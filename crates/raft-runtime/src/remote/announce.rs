@@ -1,4 +1,5 @@
-//! How nodes learn at which addresses the others serve clients: as facts of their catalogs.
+//! What a node tells clients about its cluster: where the other nodes serve clients, and how to
+//! recognize those nodes. Nodes learn each other's addresses as facts of their catalogs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -6,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::NodeId;
+use raft_core::{HistoryId, Incarnation, NodeId};
 use raft_planner::Fact;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::handle::raft::Raft;
+use crate::remote::identity::{Affiliation, Groups};
 use crate::remote::listener::Node;
 use crate::remote::wire::Welcome;
 
@@ -68,6 +71,43 @@ pub(super) async fn announce(node: &Node, own: Addresses<'_>, welcome: &watch::S
         welcome.send_if_modified(|it| std::mem::replace(&mut it.nodes, nodes) != it.nodes);
         sleep(ROUND).await;
     }
+}
+
+/// Returns what lets a client tell this node's cluster from any other.
+pub(super) fn affiliation(node: &Node) -> Affiliation {
+    let mut marks = vec![node.incarnation()];
+    let Some(raft) = node.single() else {
+        // A host may have thousands of memberships, but its catalog lists each node's disk once.
+        marks.extend(node.knowledge().catalog.lock().listeners().filter_map(|fact| {
+            let Fact::Listener { address, .. } = fact else { return None };
+            address.first_chunk().copied().map(u128::from_le_bytes)
+        }));
+        return Affiliation { groups: Groups::Any, marks };
+    };
+    let membership = raft.node.shared.status.borrow().membership.clone();
+    let disks = membership.members().values().filter_map(|member| member.incarnation);
+    marks.extend(disks.map(Incarnation::get));
+    // These marks outlast the disks, for a client that is idle while all members are replaced.
+    if let Some(lineage) = membership.history() {
+        let id = lineage.id().get();
+        // A restored lineage has no start time. Its ID is the backup's checksum instead of a random
+        // number, and its first leader has the number zero, so neither is a mark.
+        if lineage.began_at() != 0 {
+            marks.push(id);
+        }
+        let numbers = lineage.leaders().map(|(_, number)| number).filter(|number| *number != 0);
+        marks.extend(numbers.map(|number| id ^ u128::from(number)));
+    }
+    Affiliation {
+        groups: Groups::One { lineage: applied_lineage(raft).map(HistoryId::get) },
+        marks,
+    }
+}
+
+/// Returns the lineage of a replica's state. Unlike the lineage in the replica's status, this one
+/// is committed, so no later leader can replace it.
+pub(super) fn applied_lineage(raft: &Raft) -> Option<HistoryId> {
+    raft.node.log.pulse.effects().last()?.history
 }
 
 /// The nodes that may have a group, with their peer addresses.

@@ -1,10 +1,18 @@
 //! `Client`: the nodes of a cluster as a program that is no member knows them.
+//!
+//! One address can lead to several nodes, for example through a load balancer. If the balancer
+//! picks a node that is cut off from its group, the connection stays healthy while every call
+//! fails. So after a failed call, the client *explores* the address: it dials the address again,
+//! and if it reaches a new node, it keeps both connections. Calls then move between those nodes
+//! just as they move between addresses, and the calls that still use the first connection aren't
+//! disturbed.
 
 use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::ErrorKind;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use raft_core::GroupId;
@@ -18,14 +26,19 @@ use crate::error::with_causes;
 use crate::lock::Mutex;
 use crate::remote::connection::Connection;
 use crate::remote::group::{Group, Remote, RemoteDatabase, RemoteState};
+use crate::remote::identity::KnownCluster;
 use crate::remote::service::{DatabaseQueries, Queries, Served};
+use crate::remote::threads;
 use crate::remote::wire::Welcome;
 
 /// The default of a node's operations.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// The pause after each node was tried in vain, and before one is dialled again.
+/// The pause after each node was tried in vain.
 pub(super) const PAUSE: Duration = Duration::from_millis(50);
+
+/// The pause before an address is dialled again.
+const DIAL_PAUSE: Duration = Duration::from_millis(200);
 
 /// A call waits this long for a new connection, and then tries the next node meanwhile.
 const DIAL_PATIENCE: Duration = Duration::from_millis(250);
@@ -35,6 +48,10 @@ const DIAL_PATIENCE: Duration = Duration::from_millis(250);
 /// The client needs the address of one node's [`Listener`](super::Listener) and discovers the other
 /// nodes from there. It opens connections on demand and closes them when you drop the last handle.
 /// For an example, see the [module documentation](crate::remote).
+///
+/// A client stays with the cluster that it started with. A cluster that was restored or recovered
+/// onto new disks may be missing writes, so it counts as another cluster, and calls fail with
+/// `Unreachable`. To use that cluster, [`connect`](Self::connect) a new client.
 #[derive(Clone)]
 pub struct Client {
     pub(super) cluster: Arc<Cluster>,
@@ -53,18 +70,31 @@ pub struct ConnectError(String);
 pub(super) struct Cluster {
     dialer: Arc<Dialer>,
     runtime: Handle,
-    /// The id of the cluster that answered first.
-    id: OnceLock<u128>,
-    /// The given addresses, then those that nodes have named.
+    known: Arc<Mutex<KnownCluster>>,
+    /// The given addresses, then the nodes that were named or found by exploring.
     nodes: Mutex<Vec<Arc<Node>>>,
     /// Connections end when this is dropped.
     is_used: watch::Sender<()>,
 }
 
+/// An address and at most one connection through it.
 pub(super) struct Node {
     pub(super) address: String,
-    is_given: bool,
+    origin: Origin,
+    /// How often the address has been dialled, which includes exploring it.
+    dials: AtomicUsize,
     state: watch::Sender<NodeState>,
+}
+
+/// How the client came to know a node.
+enum Origin {
+    /// The application passed the address to `connect`.
+    Given,
+    /// A node named the address in its welcome.
+    Named,
+    /// The client explored the address of this other node. The new node is listed only while it's
+    /// connected, because the next connection to the address may lead elsewhere.
+    Explored(Arc<Node>),
 }
 
 #[derive(Default)]
@@ -73,6 +103,9 @@ struct NodeState {
     id: u64,
     /// The incarnations that nodes of the cluster have named for this address.
     expected: BTreeSet<u128>,
+    /// Whether the address is known to lead to just one node, so that exploring it is useless.
+    is_direct: bool,
+    explored_at: Option<Instant>,
     is_dialling: bool,
     connection: Option<Arc<Connection>>,
     /// When the last connection or attempt has failed, and why.
@@ -105,12 +138,15 @@ impl Client {
         addresses: impl IntoIterator<Item = impl ToString>,
         protection: Protection,
     ) -> Result<Self, ConnectError> {
-        let given: Vec<_> =
-            addresses.into_iter().map(|it| Node::new(it.to_string(), true)).collect();
+        let given: Vec<_> = addresses
+            .into_iter()
+            .map(|address| Node::new(address.to_string(), Origin::Given))
+            .collect();
+        let runtime = threads::connections().map_err(|error| ConnectError(error.to_string()))?;
         let cluster = Arc::new(Cluster {
             dialer: Dialer::new(protection).map_err(|it| ConnectError(with_causes(&it)))?.into(),
-            runtime: super::runtime().map_err(|it| ConnectError(it.to_string()))?.handle().clone(),
-            id: OnceLock::new(),
+            runtime: runtime.handle().clone(),
+            known: Arc::default(),
             nodes: Mutex::new(given.clone()),
             is_used: watch::Sender::new(()),
         });
@@ -178,10 +214,28 @@ impl Cluster {
         state.connection.clone().ok_or_else(|| reason().unwrap_or_else(|| "no response".to_owned()))
     }
 
+    /// Looks for another node behind the address at which a call has failed.
+    pub(super) fn explore(self: &Arc<Self>, failed: &Arc<Node>) {
+        let first = failed.first_at_address();
+        let is_due = first.state.send_if_modified(|state| {
+            // An address without a connection is dialled by the next call that tries it.
+            let is_taken = state.connection.is_some() || state.is_dialling;
+            let is_early = state.explored_at.is_some_and(|at| at.elapsed() < DIAL_PAUSE);
+            if state.is_direct || !is_taken || is_early {
+                return false;
+            }
+            state.explored_at = Some(Instant::now());
+            true
+        });
+        if is_due {
+            self.dial(&Node::new(first.address.clone(), Origin::Explored(Arc::clone(first))));
+        }
+    }
+
     /// Connects in the background, unless the node is connected or has just failed.
     fn dial(self: &Arc<Self>, node: &Arc<Node>) {
         let is_due = node.state.send_if_modified(|it| {
-            let is_early = it.failure.as_ref().is_some_and(|(at, _)| at.elapsed() < 4 * PAUSE);
+            let is_early = it.failure.as_ref().is_some_and(|(at, _)| at.elapsed() < DIAL_PAUSE);
             !is_early && it.connection.is_none() && !std::mem::replace(&mut it.is_dialling, true)
         });
         if !is_due {
@@ -189,17 +243,42 @@ impl Cluster {
         }
         let (node, dialer, cluster) =
             (Arc::clone(node), Arc::clone(&self.dialer), Arc::downgrade(self));
+        let known = Arc::clone(&self.known);
         let mut is_used = self.is_used.subscribe();
         self.runtime.spawn(async move {
             let error = tokio::select! {
-                Err(error) = node.keep_connected(&dialer, &cluster) => error,
+                Err(error) = node.keep_connected(&dialer, &known, &cluster) => error,
                 _ = is_used.changed() => return,
             };
+            if let (Origin::Explored(_), Some(cluster)) = (&node.origin, cluster.upgrade()) {
+                cluster.nodes.lock().retain(|listed| !Arc::ptr_eq(listed, &node));
+            }
             node.state.send_modify(|it| {
                 (it.is_dialling, it.connection) = (false, None);
                 it.failure = Some((Instant::now(), error));
             });
         });
+    }
+
+    /// Makes a new connection available to calls, unless exploring has only found a node that is
+    /// connected already.
+    fn adopt(&self, node: &Arc<Node>, connection: &Arc<Connection>) -> std::io::Result<()> {
+        let Welcome { node: id, incarnation, .. } = connection.welcome;
+        let mut nodes = self.nodes.lock();
+        if matches!(node.origin, Origin::Explored(_)) {
+            let mut connections = nodes.iter().filter_map(|listed| listed.present());
+            if connections.any(|other| other.welcome.incarnation == incarnation) {
+                return Err(std::io::Error::other(
+                    "the address led to a node that was tried already",
+                ));
+            }
+            nodes.push(Arc::clone(node));
+        }
+        node.state.send_modify(|state| {
+            (state.id, state.is_dialling, state.failure) = (id, false, None);
+            state.connection = Some(Arc::clone(connection));
+        });
+        Ok(())
     }
 
     /// Adds the nodes that one has named, and drops those that it lacks and that have failed.
@@ -211,14 +290,18 @@ impl Cluster {
             let has_moved = welcome.nodes.iter().any(|(id, ..)| *id == state.id);
             !is_named(it) && has_moved && state.connection.is_none() && state.failure.is_some()
         };
-        nodes.retain(|it| it.is_given || !is_outdated(it));
+        nodes.retain(|node| matches!(node.origin, Origin::Given) || !is_outdated(node));
         for (id, incarnation, address) in &welcome.nodes {
             let known = nodes.iter().find(|it| it.address == *address).cloned();
             let node = known.unwrap_or_else(|| {
-                nodes.push(Node::new(address.clone(), false));
+                nodes.push(Node::new(address.clone(), Origin::Named));
                 Arc::clone(&nodes[nodes.len() - 1])
             });
+            // A node that names only itself may not have heard of the others behind its address.
+            let owners = welcome.nodes.iter().filter(|(.., other)| other == address).count();
+            let is_direct = owners == 1 && welcome.nodes.len() > 1;
             node.state.send_modify(|it| {
+                it.is_direct = is_direct;
                 it.id = it.connection.as_ref().map_or(*id, |_| it.id);
                 it.expected.insert(*incarnation);
             });
@@ -227,8 +310,21 @@ impl Cluster {
 }
 
 impl Node {
-    fn new(address: String, is_given: bool) -> Arc<Self> {
-        Arc::new(Self { address, is_given, state: watch::Sender::default() })
+    fn new(address: String, origin: Origin) -> Arc<Self> {
+        Arc::new(Self {
+            address,
+            origin,
+            dials: AtomicUsize::new(0),
+            state: watch::Sender::default(),
+        })
+    }
+
+    /// Returns the node that holds what the client knows about this node's address.
+    fn first_at_address(self: &Arc<Self>) -> &Arc<Self> {
+        match &self.origin {
+            Origin::Given | Origin::Named => self,
+            Origin::Explored(first) => first,
+        }
     }
 
     pub(super) fn present(&self) -> Option<Arc<Connection>> {
@@ -241,28 +337,31 @@ impl Node {
     }
 
     async fn keep_connected(
-        &self,
+        self: &Arc<Self>,
         dialer: &Dialer,
+        known: &Mutex<KnownCluster>,
         cluster: &Weak<Cluster>,
     ) -> std::io::Result<()> {
-        let (connection, reader, writer) = Connection::open(dialer, &self.address).await?;
-        let (connection, known) = (Arc::new(connection), cluster.upgrade());
-        let Welcome { cluster: id, node, incarnation, .. } = connection.welcome;
-        if known.is_some_and(|it| *it.id.get_or_init(|| id) != id) {
-            return Err(std::io::Error::other("the node belongs to another cluster"));
-        } else if !self.is_given && !self.state.borrow().expected.contains(&incarnation) {
+        let first = self.first_at_address();
+        let turn = first.dials.fetch_add(1, Ordering::Relaxed);
+        let (connection, reader, writer) = Connection::open(dialer, &self.address, turn).await?;
+        let is_expected = matches!(first.origin, Origin::Given)
+            || first.state.borrow().expected.contains(&connection.welcome.incarnation);
+        if !is_expected {
             return Err(std::io::Error::other(
                 "the node at this address is not the member that the cluster expects there",
             ));
         }
-        let learn =
-            |welcome: &Welcome| cluster.upgrade().into_iter().for_each(|it| it.learn(welcome));
+        known.lock().check_welcome(&connection.evidence).map_err(std::io::Error::other)?;
+        let learn = |welcome: &Welcome| {
+            if let Some(cluster) = cluster.upgrade() {
+                cluster.learn(welcome);
+            }
+        };
         learn(&connection.welcome);
-        self.state.send_modify(|it| {
-            (it.id, it.is_dialling, it.failure) = (node, false, None);
-            it.connection = Some(Arc::clone(&connection));
-        });
-        Err(connection.run(reader, writer, learn).await)
+        let connection = Arc::new(connection);
+        cluster.upgrade().ok_or(ErrorKind::NotConnected)?.adopt(self, &connection)?;
+        Err(connection.run(reader, writer, known, learn).await)
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use crate::feed::Position;
 use crate::lock::Mutex;
+use crate::remote::identity::{Evidence, KnownCluster};
 use crate::remote::wire::{
     self, Ask, Failure, HEAD_BYTES_MAX, HELLO, PART_BYTES, Reply, Request, Welcome,
 };
@@ -25,14 +26,38 @@ const FRAME_BYTES_MAX: u64 = 4 * PART_BYTES as u64;
 
 pub(super) struct Connection {
     pub(super) welcome: Welcome,
+    /// Who the node said it was in that welcome.
+    pub(super) evidence: Evidence,
     sender: Arc<Sender>,
     /// The last number, and the calls that wait; `None` once the connection has ended.
     calls: Mutex<Option<(u64, BTreeMap<u64, Waiting>)>>,
 }
 
 struct Waiting {
-    parts: BytesMut,
-    caller: oneshot::Sender<Result<Done, Failure>>,
+    parts: Vec<Bytes>,
+    caller: oneshot::Sender<Result<Received, Failure>>,
+}
+
+/// A reply whose value may still be in parts. The caller joins them, because copying a large state
+/// would hold up a thread that sends pings.
+struct Received {
+    parts: Vec<Bytes>,
+    last: Done,
+}
+
+impl Received {
+    fn joined(self) -> Done {
+        let Self { mut parts, last } = self;
+        if parts.is_empty() {
+            return last;
+        }
+        parts.push(last.value);
+        let mut value = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
+        for part in parts {
+            value.extend_from_slice(&part);
+        }
+        Done { value: value.freeze(), ..last }
+    }
 }
 
 /// The result of a call.
@@ -43,8 +68,13 @@ pub(super) struct Done {
 }
 
 impl Connection {
-    pub(super) async fn open(dialer: &Dialer, address: &str) -> io::Result<(Self, Reader, Writer)> {
-        let Link { mut reader, sender, mut writer } = dialer.dial(address).await?;
+    /// Connects and waits for the node's welcome. `turn` counts the earlier attempts at `address`.
+    pub(super) async fn open(
+        dialer: &Dialer,
+        address: &str,
+        turn: usize,
+    ) -> io::Result<(Self, Reader, Writer)> {
+        let Link { mut reader, sender, mut writer } = dialer.dial(address, turn).await?;
         wire::send(&sender, HELLO, &(0_u64, Ask::Hello), &[]);
         let greeting = async {
             tokio::select! {
@@ -54,32 +84,41 @@ impl Connection {
             }
         };
         let frame = timeout(2 * HANDSHAKE_TIME_MAX, greeting).await?.map_err(explained)?;
-        let Some((HELLO, Some((Reply::Welcome(welcome), _)))) = wire::take(&frame) else {
+        let Some((HELLO, Some((Reply::Welcome(welcome), appended)))) = wire::take(&frame) else {
             return Err(io::Error::new(
                 ErrorKind::InvalidData,
                 "the server did not respond with a valid client handshake",
             ));
         };
         let calls = Mutex::new(Some((HELLO, BTreeMap::new())));
-        Ok((Self { welcome, sender, calls }, reader, writer))
+        let evidence = Evidence::new(&welcome, &appended);
+        Ok((Self { welcome, evidence, sender, calls }, reader, writer))
     }
 
     /// Passes replies to their callers, and later welcomes to `learn`, until the connection ends.
+    /// It ends early if the node turns out not to belong to the `known` cluster.
     pub(super) async fn run(
         &self,
         reader: Reader,
         mut writer: Writer,
+        known: &Mutex<KnownCluster>,
         learn: impl Fn(&Welcome),
     ) -> io::Error {
         let Err(error) = tokio::select! {
             ended = writer.run() => ended,
-            ended = self.receive(reader, learn) => ended,
+            ended = self.receive(reader, known, learn) => ended,
         };
         *self.calls.lock() = None;
         error
     }
 
-    async fn receive(&self, mut from: Reader, learn: impl Fn(&Welcome)) -> io::Result<Infallible> {
+    async fn receive(
+        &self,
+        mut from: Reader,
+        known: &Mutex<KnownCluster>,
+        learn: impl Fn(&Welcome),
+    ) -> io::Result<Infallible> {
+        let mut evidence = self.evidence.clone();
         loop {
             let frame = from.next(FRAME_BYTES_MAX, SILENCE_MAX).await?;
             let (number, reply) = wire::take(&frame).ok_or(ErrorKind::InvalidData)?;
@@ -88,28 +127,28 @@ impl Connection {
                 reply.unwrap_or_else(|| (Reply::Failed(Failure::Unanswered), Bytes::new()));
             let result = match reply {
                 Reply::Welcome(welcome) => {
+                    evidence = Evidence::new(&welcome, &value);
+                    known.lock().check_welcome(&evidence).map_err(io::Error::other)?;
                     learn(&welcome);
                     continue;
                 }
                 Reply::Part => {
                     let mut calls = self.calls.lock();
                     if let Some(call) = calls.as_mut().and_then(|(_, all)| all.get_mut(&number)) {
-                        call.parts.extend_from_slice(&value);
+                        call.parts.push(value);
                     }
                     continue;
                 }
-                Reply::Done { leader, position } => Ok(Done { leader, position, value }),
+                Reply::Done { leader, position } => {
+                    let lineage = position.0.history;
+                    known.lock().check_reply(&evidence, lineage).map_err(io::Error::other)?;
+                    Ok(Done { leader, position, value })
+                }
                 Reply::Failed(failure) => Err(failure),
             };
-            let Some(Waiting { mut parts, caller }) = self.forget(number) else { continue };
+            let Some(Waiting { parts, caller }) = self.forget(number) else { continue };
             // The caller may have dropped its future.
-            drop(caller.send(result.map(|done| {
-                if parts.is_empty() {
-                    return done;
-                }
-                parts.extend_from_slice(&done.value);
-                Done { value: parts.freeze(), ..done }
-            })));
+            drop(caller.send(result.map(|last| Received { parts, last })));
         }
     }
 
@@ -126,7 +165,7 @@ impl Connection {
         let (caller, mut reply) = oneshot::channel();
         let number = self.calls.lock().as_mut().map(|(last, all)| {
             *last += 1;
-            all.insert(*last, Waiting { parts: BytesMut::new(), caller });
+            all.insert(*last, Waiting { parts: Vec::new(), caller });
             *last
         });
         let closed = || Failure::Elsewhere("the connection was closed".to_owned());
@@ -136,7 +175,7 @@ impl Connection {
             () = self.sender.ready() => wire::send(&self.sender, call.1, &request, value),
             _ = &mut reply => return Err(closed()),
         }
-        reply.await.unwrap_or(Err(Failure::Unanswered))
+        reply.await.unwrap_or(Err(Failure::Unanswered)).map(Received::joined)
     }
 }
 

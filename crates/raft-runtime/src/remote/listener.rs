@@ -18,6 +18,7 @@ use crate::remote::announce::announce;
 use crate::remote::open_files::ConnectionPermit;
 use crate::remote::serve::{BYTES_MAX, STATES_MAX, Server};
 use crate::remote::service::{DatabaseQueries, Kind, Queries, Service, kind};
+use crate::remote::threads;
 use crate::remote::wire::{HEAD_BYTES_MAX, Welcome};
 use crate::typed::replicated::Replicated;
 use crate::typed::replicated_database::ReplicatedDatabase;
@@ -127,8 +128,8 @@ impl<S: Queries> Replicated<S> {
     /// Opens a port for [`Client`](super::Client)s and returns its address. The node serves clients
     /// in the background until it stops.
     ///
-    /// The node calls `allows` for every request and rejects the request if it returns `false`. The
-    /// function must not block.
+    /// The node calls `allows` for every request and rejects the request if it returns `false`.
+    /// Keep the function quick, because the request waits for it.
     ///
     /// # Errors
     ///
@@ -191,7 +192,9 @@ impl Node {
         if let Some(reason) = self.objection(&listener) {
             return Err(StartError::Clients(reason));
         }
-        let runtime = super::runtime().map_err(|error| StartError::System(error.to_string()))?;
+        let no_threads = |error: std::io::Error| StartError::System(error.to_string());
+        let runtime = threads::connections().map_err(no_threads)?;
+        let calls = threads::calls().map_err(no_threads)?.handle().clone();
         let _entered = runtime.enter();
         let port = Port::open(&listener.address, &listener.protection);
         let port = port.map_err(|error| StartError::Clients(with_causes(&error)))?;
@@ -210,6 +213,7 @@ impl Node {
             states: Arc::new(Semaphore::new(STATES_MAX)),
             node: self,
             allows,
+            calls,
             welcome,
         });
         let is_open = server.node.knowledge().listeners.subscribe();

@@ -1,6 +1,5 @@
 //! Which node a call goes to: the last one that served its group, and after a failure the next.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -61,6 +60,7 @@ impl Route {
     }
 
     fn leave(&self, failed: &Arc<Node>) {
+        self.cluster.explore(failed);
         let (nodes, mut at) = (self.cluster.nodes(), self.at.lock());
         // Another call may have moved on already.
         if Arc::ptr_eq(&at.0, failed) {
@@ -75,8 +75,8 @@ pub(super) struct Attempts<'a> {
     route: &'a Route,
     pub(super) deadline: Instant,
     node: Option<Arc<Node>>,
-    /// The last failure at each address.
-    failures: BTreeMap<String, Failure>,
+    /// The last failure at each node. Several nodes can share an address.
+    failures: Vec<(Arc<Node>, Failure)>,
     count: usize,
     /// When the call began, and the answers of its route by then.
     began: (Instant, u64),
@@ -98,7 +98,7 @@ impl<'a> Attempts<'a> {
     pub(super) fn new(route: &'a Route, timeout: Duration) -> Self {
         let began = (Instant::now(), route.answers.load(Ordering::Relaxed));
         let deadline = began.0 + timeout.min(crate::handle::raft::NO_LIMIT);
-        Self { route, deadline, node: None, failures: BTreeMap::new(), count: 0, began }
+        Self { route, deadline, node: None, failures: Vec::new(), count: 0, began }
     }
 
     /// The connection for the next attempt.
@@ -115,38 +115,49 @@ impl<'a> Attempts<'a> {
     /// Whether each node has failed at least once.
     pub(super) fn has_tried_all(&self) -> bool {
         let nodes = self.route.cluster.nodes();
-        nodes.iter().all(|it| self.failures.contains_key(&it.address)) && self.count > nodes.len()
+        let has_failed = |node| self.failures.iter().any(|(failed, _)| Arc::ptr_eq(failed, node));
+        nodes.iter().all(has_failed) && self.count > nodes.len()
     }
 
     pub(super) fn has_seen(&self, failure: &Failure) -> bool {
-        self.failures.values().any(|it| it == failure)
+        self.failures.iter().any(|(_, seen)| seen == failure)
     }
 
     /// Moves on after a failure. At the deadline it returns the failure that says most.
     pub(super) async fn failed(&mut self, failure: Failure) -> Result<(), Failure> {
         let is_overloaded = failure == Failure::Overloaded;
-        if let Some(node) = self.node.take() {
+        let node = self.node.take();
+        if let Some(node) = &node {
             if !is_overloaded {
-                self.route.leave(&node);
+                self.route.leave(node);
             }
             // An attempt that the deadline has cut short says nothing of its node.
             if self.failures.is_empty() || Instant::now() < self.deadline {
-                self.failures.insert(node.address.clone(), failure);
+                self.failures.retain(|(failed, _)| !Arc::ptr_eq(failed, node));
+                self.failures.push((Arc::clone(node), failure));
             }
         }
         self.count += 1;
-        if is_overloaded || self.count.is_multiple_of(self.route.cluster.nodes().len()) {
+        let nodes = self.route.cluster.nodes().len();
+        if is_overloaded || self.count.is_multiple_of(nodes) {
             sleep_until(self.deadline.min(Instant::now() + PAUSE)).await;
+        }
+        // Exploring may have found a node meanwhile, and the route had nowhere to go before.
+        if let Some(node) = node.filter(|_| nodes == 1 && !is_overloaded) {
+            self.route.leave(&node);
         }
         if Instant::now() < self.deadline { Ok(()) } else { Err(self.summary()) }
     }
 
     fn summary(&self) -> Failure {
+        let mut failures: Vec<_> = self.failures.iter().collect();
+        failures.sort_by_key(|&(node, _)| &node.address);
         let mut reasons = Vec::new();
-        for (address, failure) in &self.failures {
+        for (node, failure) in failures {
             let Failure::Elsewhere(reason) = failure else { return failure.clone() };
-            reasons.push(format!("{address}: {reason}"));
+            reasons.push(format!("{}: {reason}", node.address));
         }
+        reasons.dedup();
         reasons.truncate(REASONS_MAX);
         Failure::Elsewhere(reasons.join("; "))
     }

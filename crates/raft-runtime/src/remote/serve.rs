@@ -14,6 +14,7 @@ use bytes::Bytes;
 use raft_core::{GroupId, Index, NodeId, Payload, SessionTag};
 use raft_net::link::{HANDSHAKE_TIME_MAX, Link, Reader, Sender};
 use sha2::{Digest as _, Sha256};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -21,8 +22,10 @@ use tokio::time::{Instant, timeout};
 use crate::feed::Position;
 use crate::handle::raft::{Consistency, Raft};
 use crate::lock::Mutex;
+use crate::remote::announce::{affiliation, applied_lineage};
 use crate::remote::listener::{Allows, Caller, Node};
 use crate::remote::service::{At, Service};
+use crate::remote::threads::run_application_code;
 use crate::remote::wire::{
     self, Ask, Failure, HEAD_BYTES_MAX, HELLO, PART_BYTES, Reply, Request, SessionKey, Welcome,
 };
@@ -49,6 +52,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Server {
     pub(super) node: Node,
     pub(super) allows: Allows,
+    /// The runtime that handles requests, apart from the threads that send pings.
+    pub(super) calls: Handle,
     pub(super) welcome: watch::Sender<Welcome>,
     pub(super) attempt_timeout: Duration,
     pub(super) bytes: Arc<Semaphore>,
@@ -104,7 +109,8 @@ impl Connection {
         let mut welcome = self.server.welcome.subscribe();
         loop {
             let reply = Reply::Welcome(welcome.borrow_and_update().clone());
-            wire::send(&self.sender, HELLO, &reply, &[]);
+            let appended = postcard::to_allocvec(&affiliation(&self.server.node));
+            wire::send(&self.sender, HELLO, &reply, &appended.expect("it has plain types"));
             welcome.changed().await.map_err(io::Error::other)?;
         }
     }
@@ -124,12 +130,15 @@ impl Connection {
                 |bytes: &Arc<Semaphore>| Arc::clone(bytes).try_acquire_many_owned(cost).ok();
             let failure = match (request, enter(&own_bytes).zip(enter(&self.server.bytes))) {
                 (Some((request, value)), Some(permits)) => {
-                    // The copy lets go of the read buffer, which the log would keep otherwise.
-                    let (connection, value) = (Arc::clone(self), Bytes::copy_from_slice(&value));
-                    calls.spawn(async move {
-                        connection.call(number, request, value).await;
+                    let connection = Arc::clone(self);
+                    let call = async move {
+                        // The copy lets go of the read buffer, which the log would keep otherwise.
+                        let copy = Bytes::copy_from_slice(&value);
+                        drop(value);
+                        connection.call(number, request, copy).await;
                         drop(permits);
-                    });
+                    };
+                    calls.spawn_on(call, &self.server.calls);
                     continue;
                 }
                 (Some(_), None) => Failure::Overloaded,
@@ -145,10 +154,10 @@ impl Connection {
     }
 
     async fn call(&self, number: u64, (group, ask): Request, value: Bytes) {
-        let (mut turn, mut leader) = (Turn::default(), None);
+        let (mut turn, mut replica) = (Turn::default(), None);
         let result = {
             let mut answer =
-                pin!(self.answer(GroupId::new(group), ask, value, &mut turn, &mut leader));
+                pin!(self.answer(GroupId::new(group), ask, value, &mut turn, &mut replica));
             // Only code of the application panics here, and it runs before anything is proposed.
             poll_fn(|context| {
                 catch_unwind(AssertUnwindSafe(|| answer.as_mut().poll(context))).unwrap_or_else(
@@ -161,11 +170,14 @@ impl Connection {
             .await
         };
         match result {
-            Ok((position, mut value)) => {
+            Ok((mut position, mut value)) => {
                 while value.len() > PART_BYTES {
                     self.reply(number, &Reply::Part, &value.split_to(PART_BYTES)).await;
                 }
-                let leader = leader.map_or(0, NodeId::get);
+                let raft = replica.as_deref().map(Service::handle);
+                let leader = raft.and_then(Raft::leader).map_or(0, NodeId::get);
+                // Every reply names its lineage, so that the client can reject another group's.
+                position.0.history = position.0.history.or_else(|| raft.and_then(applied_lineage));
                 self.reply(number, &Reply::Done { leader, position }, &value).await;
             }
             Err(failure) => self.reply(number, &Reply::Failed(failure.shortened()), &[]).await,
@@ -178,11 +190,11 @@ impl Connection {
         ask: Ask,
         value: Bytes,
         turn: &mut Turn,
-        leader: &mut Option<NodeId>,
+        replica: &mut Option<Arc<dyn Service>>,
     ) -> Result<(Position, Bytes), Failure> {
         let service = self.admit(group, ask)?;
         let raft = service.handle().with_timeout(self.server.attempt_timeout);
-        *leader = raft.leader();
+        *replica = Some(Arc::clone(&service));
         // A node keeps its own time limits, unless its thread hangs.
         let (limit, hung) = (2 * raft.operation_timeout, |_| Failure::Unanswered);
         match ask {
@@ -221,7 +233,8 @@ impl Connection {
                 Ok((position, Box::pin(raft.page(position)).await?))
             }
             Ask::Types(_) | Ask::Hello => {
-                let shapes = postcard::to_allocvec(&service.shapes()).expect("it has plain types");
+                let shapes = run_application_code(|| service.shapes());
+                let shapes = postcard::to_allocvec(&shapes).expect("it has plain types");
                 Ok((Position::START, shapes.into()))
             }
         }
@@ -238,7 +251,7 @@ impl Connection {
 
     fn admit(&self, group: GroupId, ask: Ask) -> Result<Arc<dyn Service>, Failure> {
         let action = ask.action();
-        if !(self.server.allows)(&self.caller, group, action) {
+        if !run_application_code(|| (self.server.allows)(&self.caller, group, action)) {
             let name = self.caller.name.as_deref().unwrap_or("an anonymous client");
             return Err(Failure::Refused(format!(
                 "{name} does not have the {action:?} permission in group {group}"

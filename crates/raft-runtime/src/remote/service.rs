@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use crate::driver::registry::Typed;
 use crate::feed::Position;
 use crate::handle::raft::{Consistency, Raft};
+use crate::remote::threads::run_application_code;
 use crate::remote::wire::Failure;
 use crate::typed::database::Database;
 use crate::typed::encoding::{Encoding, Format};
@@ -29,7 +30,7 @@ pub trait Queries: State {
     /// The result of a query.
     type Found: Serialize + DeserializeOwned + Send;
 
-    /// Runs a query. Commands and other clients wait while it runs, so keep it short.
+    /// Runs a query. The node can't apply commands while a query runs, so keep it short.
     fn query(&self, query: Self::Query) -> Self::Found;
 }
 
@@ -119,6 +120,10 @@ pub(super) fn kind<H: Service + 'static>(replica: Typed) -> Option<Arc<dyn Servi
     Some(replica.downcast::<H>().ok()?)
 }
 
+fn read_query<H: Served>(bytes: &[u8]) -> Result<H::Query, Failure> {
+    run_application_code(|| format::<H>().read_limited(bytes)).map_err(Failure::Unreadable)
+}
+
 impl<S: Queries> Service for Replicated<S> {
     fn handle(&self) -> &Raft {
         self.raft()
@@ -129,21 +134,25 @@ impl<S: Queries> Service for Replicated<S> {
     }
 
     fn check(&self, command: &[u8]) -> Result<(), String> {
-        format::<Self>().read_limited::<S::Command>(command).map(drop)
+        run_application_code(|| format::<Self>().read_limited::<S::Command>(command).map(drop))
     }
 
     fn query(&self, query: Bytes, at: At) -> Found<'_> {
         Box::pin(async move {
-            let query = format::<Self>().read_limited(&query).map_err(Failure::Unreadable)?;
+            let query = read_query::<Self>(&query)?;
             let look = move |state: &S| state.query(query);
             let (position, found) = match at {
-                At::Present(limit) => (
-                    Position::START,
-                    self.with_timeout(limit).read(Consistency::Stale, look).await?,
-                ),
+                At::Present(limit) => {
+                    let look = |state: &S| run_application_code(|| look(state));
+                    (
+                        Position::START,
+                        self.with_timeout(limit).read(Consistency::Stale, look).await?,
+                    )
+                }
+                // This runs on the thread that applies commands.
                 At::Position => self.read_with_position(look).await?,
             };
-            Ok((position, format::<Self>().write_answer(found)))
+            Ok((position, run_application_code(|| format::<Self>().write_answer(found))))
         })
     }
 
@@ -169,12 +178,12 @@ impl<D: DatabaseQueries> Service for ReplicatedDatabase<D> {
     }
 
     fn check(&self, command: &[u8]) -> Result<(), String> {
-        format::<Self>().read_limited::<D::Command>(command).map(drop)
+        run_application_code(|| format::<Self>().read_limited::<D::Command>(command).map(drop))
     }
 
     fn query(&self, query: Bytes, at: At) -> Found<'_> {
         Box::pin(async move {
-            let query = format::<Self>().read_limited(&query).map_err(Failure::Unreadable)?;
+            let query = read_query::<Self>(&query)?;
             let look = move |view| format::<Self>().write_answer(D::query(view, query));
             Ok(match at {
                 At::Present(limit) => (

@@ -1,0 +1,203 @@
+//! Decides whether a node belongs to the cluster that a client has been using.
+//!
+//! Addresses get reused, and many clusters keep the default cluster ID. Suppose that a client
+//! writes 1000 to a counter, and then a node of another cluster takes over one of the client's
+//! addresses. If the client used that node, a linearizable read could return 0. The same would
+//! happen after an operator restored an older backup under the same cluster ID.
+//!
+//! To prevent this, every node shows its *marks*, which are random numbers that only the nodes of
+//! its cluster know, such as the IDs of their disks. The client collects the marks of the first
+//! node that has data. From then on, it accepts only nodes that show one of those marks, and it
+//! collects their marks too, so it keeps up while members are replaced. If the nodes run a single
+//! group, the client also requires every reply to come from the same log lineage. That catches a
+//! member that lost its disk and bootstrapped a second group.
+//!
+//! Marks guard against accidents. Only TLS keeps out a node that lies.
+
+use std::collections::BTreeSet;
+
+use raft_core::HistoryId;
+use serde::{Deserialize, Serialize};
+
+use crate::remote::wire::Welcome;
+
+/// A client that has collected this many marks starts over with the marks of the latest node.
+const MARKS_MAX: usize = 1 << 16;
+
+/// What a node appends to its [`Welcome`]. Version 0.3 neither sends nor reads it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Affiliation {
+    pub(super) groups: Groups,
+    pub(super) marks: Vec<u128>,
+}
+
+/// How many groups a node runs.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) enum Groups {
+    /// Each group has its own lineage, and an operator can replace that within the cluster.
+    #[default]
+    Any,
+    /// The lineage is `None` until the node has applied an entry that names it.
+    One { lineage: Option<u128> },
+}
+
+/// Everything that a node has said about who it is.
+#[derive(Clone, Debug)]
+pub(super) struct Evidence {
+    cluster: u128,
+    disk: u128,
+    groups: Groups,
+    marks: Vec<u128>,
+}
+
+impl Evidence {
+    /// Combines a welcome with the bytes that follow it. The disks that a welcome names are marks
+    /// too, and they are the only ones that a node of version 0.3 shows.
+    pub(super) fn new(welcome: &Welcome, appended: &[u8]) -> Self {
+        let Affiliation { groups, mut marks } = postcard::from_bytes(appended).unwrap_or_default();
+        marks.extend(welcome.nodes.iter().map(|(_, disk, _)| *disk));
+        Self { cluster: welcome.cluster, disk: welcome.incarnation, groups, marks }
+    }
+}
+
+/// Why a client won't use a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Stranger {
+    #[error(
+        "the node belongs to another cluster (its cluster ID differs); after a restore or \
+         recovery, connect a new `Client`"
+    )]
+    OtherId,
+    #[error(
+        "the node belongs to another cluster (its log has a different lineage); after a restore or \
+         recovery, connect a new `Client`"
+    )]
+    OtherLineage,
+    #[error(
+        "the node belongs to another cluster or has lost its disk; after a restore or recovery, \
+         connect a new `Client`"
+    )]
+    NoSharedMark,
+}
+
+/// What a client knows about its cluster.
+#[derive(Debug, Default)]
+pub(super) struct KnownCluster {
+    /// The cluster ID of the first node.
+    id: Option<u128>,
+    /// The lineage of the cluster's only group.
+    lineage: Option<u128>,
+    /// This is empty until a node has shown that it has data. A node with an empty disk knows
+    /// nothing about its cluster, so relying on that node would lock out all the others.
+    marks: BTreeSet<u128>,
+}
+
+impl KnownCluster {
+    /// Checks a node that has sent a welcome, and collects its marks.
+    pub(super) fn check_welcome(&mut self, node: &Evidence) -> Result<(), Stranger> {
+        let lineage = match node.groups {
+            Groups::One { lineage } => lineage,
+            Groups::Any => None,
+        };
+        self.check(node, lineage)?;
+        if !self.marks.is_empty() {
+            if self.marks.len() >= MARKS_MAX && !node.marks.is_empty() {
+                self.marks.clear();
+            }
+            self.marks.extend(&node.marks);
+        }
+        Ok(())
+    }
+
+    /// Checks a reply that was served from a log with this lineage. A welcome alone isn't enough,
+    /// because the node may have had no data when it sent the welcome.
+    pub(super) fn check_reply(
+        &mut self,
+        node: &Evidence,
+        lineage: Option<HistoryId>,
+    ) -> Result<(), Stranger> {
+        self.check(node, lineage.map(HistoryId::get))
+    }
+
+    fn check(&mut self, node: &Evidence, lineage: Option<u128>) -> Result<(), Stranger> {
+        if *self.id.get_or_insert(node.cluster) != node.cluster {
+            return Err(Stranger::OtherId);
+        }
+        if self.lineage.zip(lineage).is_some_and(|(known, shown)| known != shown) {
+            return Err(Stranger::OtherLineage);
+        }
+        if self.marks.is_empty() {
+            if lineage.is_some() {
+                self.marks.extend(&node.marks);
+            }
+        } else if ![node.disk].iter().chain(&node.marks).any(|mark| self.marks.contains(mark)) {
+            return Err(Stranger::NoSharedMark);
+        }
+        if matches!(node.groups, Groups::One { .. }) {
+            self.lineage = self.lineage.or(lineage);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(disk: u128, lineage: Option<u128>, others: &[u128]) -> Evidence {
+        let marks = [&[disk], others].concat();
+        let affiliation = Affiliation { groups: Groups::One { lineage }, marks };
+        let welcome = Welcome { incarnation: disk, ..Welcome::default() };
+        Evidence::new(&welcome, &postcard::to_allocvec(&affiliation).unwrap())
+    }
+
+    fn node_of_version_0_3(disk: u128, named: &[u128]) -> Evidence {
+        let nodes = named.iter().map(|disk| (0, *disk, String::new())).collect();
+        Evidence::new(&Welcome { incarnation: disk, nodes, ..Welcome::default() }, &[])
+    }
+
+    #[test]
+    fn a_client_keeps_up_while_every_member_is_replaced() {
+        let mut known = KnownCluster::default();
+        for disk in 1..5 {
+            assert_eq!(known.check_welcome(&node(disk, Some(70), &[disk - 1])), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_second_restore_of_one_backup_has_the_same_lineage_but_is_another_cluster() {
+        let mut known = KnownCluster::default();
+        known.check_welcome(&node(1, Some(70), &[2])).unwrap();
+        assert_eq!(known.check_welcome(&node(3, Some(70), &[4])), Err(Stranger::NoSharedMark));
+    }
+
+    #[test]
+    fn a_first_node_with_an_empty_disk_does_not_lock_out_the_others() {
+        let (mut known, empty) = (KnownCluster::default(), node(9, None, &[]));
+        known.check_welcome(&empty).unwrap();
+        known.check_reply(&empty, None).unwrap();
+        assert_eq!(known.check_welcome(&node(2, Some(70), &[1, 3])), Ok(()));
+        assert_eq!(known.check_reply(&empty, None), Err(Stranger::NoSharedMark));
+    }
+
+    #[test]
+    fn a_known_member_that_bootstraps_a_second_group_is_rejected_at_its_first_reply() {
+        let (mut known, wiped) = (KnownCluster::default(), node(9, None, &[]));
+        known.check_welcome(&node(2, Some(70), &[9])).unwrap();
+        known.check_welcome(&wiped).unwrap();
+        let second = Some(HistoryId::new(71));
+        assert_eq!(known.check_reply(&wiped, second), Err(Stranger::OtherLineage));
+    }
+
+    #[test]
+    fn nodes_of_version_0_3_are_recognized_by_the_disks_that_they_name() {
+        let (mut known, lineage) = (KnownCluster::default(), Some(HistoryId::new(70)));
+        // A node's second listener names no disks, so there is nothing to compare.
+        known.check_reply(&node_of_version_0_3(1, &[]), lineage).unwrap();
+        known.check_reply(&node_of_version_0_3(2, &[2, 3]), lineage).unwrap();
+        assert_eq!(known.check_welcome(&node_of_version_0_3(3, &[])), Ok(()));
+        assert_eq!(known.check_welcome(&node(4, Some(70), &[2])), Ok(()));
+        let stranger = node_of_version_0_3(8, &[8, 9]);
+        assert_eq!(known.check_welcome(&stranger), Err(Stranger::NoSharedMark));
+    }
+}
