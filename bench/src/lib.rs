@@ -139,6 +139,9 @@ enum Command {
     /// Is a part of `groups`, which starts it.
     #[command(hide = true)]
     GroupNode(groups::Node),
+    /// Is a part of `typed`, which starts it.
+    #[command(hide = true)]
+    TypedNode(cluster::TypedNode),
 }
 
 impl Cli {
@@ -157,9 +160,9 @@ impl Cli {
     }
 
     /// Whether no peer takes part.
-    pub const fn is_without_peers(&self) -> bool {
+    pub fn is_without_peers(&self) -> bool {
         match &self.command {
-            Command::Typed(typed) => typed.without_peers,
+            Command::Typed(typed) => typed.is_without_peers(),
             Command::Core(core) => core.options.without_peers,
             Command::Library(library) => library.options.without_peers,
             Command::Wal(wal) => wal.without_peers,
@@ -181,7 +184,8 @@ impl Cli {
             | Command::Report(_)
             | Command::All(_)
             | Command::Node(_)
-            | Command::GroupNode(_) => true,
+            | Command::GroupNode(_)
+            | Command::TypedNode(_) => true,
         }
     }
 
@@ -229,6 +233,7 @@ impl Cli {
             Command::Report(page) => return page.run(),
             Command::Node(node) => return node.run().map(|()| String::new()),
             Command::GroupNode(node) => return node.run().map(|()| String::new()),
+            Command::TypedNode(node) => return node.run(),
         };
         // A result records the arguments that reproduce it.
         let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use raft_runtime::{
-    Bytes, EntryId, FatalError, FileStorage, Loopback, MemoryStorage, Raft, RaftConfig,
+    Bytes, EntryId, FatalError, FileStorage, Loopback, MemoryStorage, Raft, RaftConfig, Session,
     SnapshotError, SnapshotSource, StateMachine,
 };
 use tokio::runtime::Runtime;
@@ -46,6 +46,17 @@ struct Ours {
 
 /// Starts a group of `members` nodes, each with a log below `directory`, or in memory without one.
 pub(crate) fn open(members: u64, directory: Option<&Path>) -> Result<Box<dyn Cluster>, BenchError> {
+    Ok(Box::new(start(members, directory)?))
+}
+
+/// Starts three nodes whose clients share one session, as the clones of a typed handle do.
+pub(super) fn open_with_session(directory: &Path) -> Result<Box<dyn Cluster>, BenchError> {
+    let group = start(3, Some(directory))?;
+    let session = group.clients.block_on(group.leader.open_session()).map_err(ours)?;
+    Ok(Box::new(InSession { session, group }))
+}
+
+fn start(members: u64, directory: Option<&Path>) -> Result<Ours, BenchError> {
     let clients = Runtime::new().map_err(ours)?;
     let network = Loopback::direct();
     let mut nodes = Vec::new();
@@ -66,7 +77,7 @@ pub(crate) fn open(members: u64, directory: Option<&Path>) -> Result<Box<dyn Clu
     clients.block_on(nodes[0].propose("")).map_err(ours)?;
     let leader = nodes[0].leader();
     let leader = nodes.iter().find(|node| Some(node.id()) == leader).unwrap_or(&nodes[0]).clone();
-    Ok(Box::new(Ours { clients, leader, nodes }))
+    Ok(Ours { clients, leader, nodes })
 }
 
 pub(crate) fn ours(error: impl std::error::Error + Send + Sync + 'static) -> BenchError {
@@ -89,6 +100,21 @@ impl Cluster for Ours {
         self.clients.block_on(drive(load, move || {
             let (leader, command) = (leader.clone(), command.clone());
             async move { leader.propose(command).await.map(drop).map_err(ours) }
+        }))
+    }
+}
+
+struct InSession {
+    session: Session,
+    group: Ours,
+}
+
+impl Cluster for InSession {
+    fn run(&mut self, load: &ClientLoad) -> Result<Slice, BenchError> {
+        let (session, command) = (self.session.clone(), load.command.clone());
+        self.group.clients.block_on(drive(load, move || {
+            let (session, command) = (session.clone(), command.clone());
+            async move { session.propose(command).await.map(drop).map_err(ours) }
         }))
     }
 }

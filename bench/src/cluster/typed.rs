@@ -1,16 +1,22 @@
 //! `raft-bench typed`: what types and a database cost, on three nodes with durable logs.
 //!
-//! * A `State` in each encoding is compared with a state machine that takes bytes.
+//! * A `State` in each encoding is compared with a state machine that takes bytes. A typed handle
+//!   always proposes in a session, so the fair comparison is with bytes in a session.
+//! * `typed/memory.rs` measures the memory that a snapshot needs.
 //! * The SQLite of the examples is compared with hiqlite. The program in `peers/sqlite` has both.
+
+mod memory;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use raft_runtime::{Encoding, FileStorage, Loopback, Raft, RaftConfig, Replicated, State};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 
+pub(crate) use self::memory::TypedNode;
+use super::ours::open_with_session;
 use super::{age, drive, open, ours, payload, run_paired};
 use crate::conditions::Conditions;
 use crate::error::BenchError;
@@ -32,16 +38,35 @@ pub(crate) struct Typed {
     quick: bool,
     /// Leaves SQLite out, and does not build it.
     #[arg(long)]
-    pub(crate) without_peers: bool,
+    without_peers: bool,
     /// Where nodes write, and the disk is probed, below a directory that is removed at the end.
     #[arg(long, default_value = DIRECTORY)]
     dir: PathBuf,
     /// Numbers of clients.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 1024])]
     clients: Vec<usize>,
+    /// The rows to measure.
+    #[arg(long, value_delimiter = ',', default_value = "bytes,session,memory,sqlite")]
+    rows: Vec<Rows>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Rows {
+    /// Both encodings, and bytes with a session, compared with bytes without a session.
+    Bytes,
+    /// Both encodings compared with bytes with a session.
+    Session,
+    /// The peak memory during snapshots, compared with the memory of the state.
+    Memory,
+    /// The SQLite of the examples compared with hiqlite.
+    Sqlite,
 }
 
 impl Typed {
+    pub(crate) fn is_without_peers(&self) -> bool {
+        self.without_peers || !self.rows.contains(&Rows::Sqlite)
+    }
+
     pub(crate) fn run(&self, peers: &Peers) -> Result<Report, BenchError> {
         let conditions = Conditions::observe(&self.dir)?;
         let directory = scratch(&self.dir)?;
@@ -56,8 +81,7 @@ impl Typed {
                 log_progress(&format!("{what} with {clients} clients against {name}"));
                 let load = ClientLoad { clients, length, command: payload(), batch: 1 };
                 let paired = run_paired(ours, peer, &load, &mut probe, pairs)?;
-                let has_target = name != BYTES && clients == 64;
-                let rate = if has_target { Target::AtLeast(2.0) } else { Target::None };
+                let rate = rate_target(name, clients);
                 let row = |figure_name, unit, figure, target| {
                     let row_name = format!("{what}, {clients} clients, {figure_name}");
                     Row::compare(row_name, unit, &paired, name, figure, target)
@@ -67,27 +91,49 @@ impl Typed {
             }
             Ok::<_, BenchError>(())
         };
-        let mut bytes = open(3, Some(&place(BYTES)))?;
-        age(&mut *bytes, &payload())?;
-        for (what, open) in
-            [("compact", open_state::<false> as Open), ("named", open_state::<true>)]
-        {
-            let mut typed = open(&place(what))?;
-            age(&mut *typed, &payload())?;
-            compare(what, &mut *typed, BYTES, &mut *bytes)?;
+        let aged = |mut cluster: Box<dyn Cluster>| age(&mut *cluster, &payload()).map(|()| cluster);
+        if self.rows.contains(&Rows::Bytes) || self.rows.contains(&Rows::Session) {
+            let mut session = aged(open_with_session(&place("session"))?)?;
+            let mut bytes = None;
+            if self.rows.contains(&Rows::Bytes) {
+                let bytes = bytes.insert(aged(open(3, Some(&place(BYTES)))?)?);
+                compare(SESSION, &mut *session, BYTES, &mut **bytes)?;
+            }
+            for (what, open) in
+                [("compact", open_state::<false> as Open), ("named", open_state::<true>)]
+            {
+                let mut typed = aged(open(&place(what))?)?;
+                if let Some(bytes) = &mut bytes {
+                    compare(what, &mut *typed, BYTES, &mut **bytes)?;
+                }
+                if self.rows.contains(&Rows::Session) {
+                    compare(what, &mut *typed, SESSION, &mut *session)?;
+                }
+            }
         }
-        drop(bytes);
         if let (Some(open), [peer]) = (peers.our_sqlite, &peers.libraries[..]) {
             let mut theirs = (peer.open)(Some(&place(peer.name)))?;
             compare("SQLite", &mut *open(Some(&place("sqlite")))?, peer.name, &mut *theirs)?;
+        }
+        if self.rows.contains(&Rows::Memory) {
+            rows.extend(memory::rows(directory.path())?);
         }
         let (machine, conditions) = conditions.json(peers);
         Ok(Report { rows, machine, conditions, time_line: None })
     }
 }
 
-/// The name of the cluster without types.
+/// The names of the clusters without types.
 const BYTES: &str = "bytes";
+const SESSION: &str = "bytes with a session";
+
+fn rate_target(peer: &str, clients: usize) -> Target {
+    match (peer, clients) {
+        (SESSION, _) => Target::AtLeast(0.7),
+        (_, 64) if peer != BYTES => Target::AtLeast(2.0),
+        _ => Target::None,
+    }
+}
 
 type Open = fn(&Path) -> Result<Box<dyn Cluster>, BenchError>;
 
