@@ -203,7 +203,8 @@ impl Session {
     /// Returns a clone of this session that uses the given handle and its time limit. It does not
     /// check commands, because a typed handle has read them back already.
     pub(crate) fn through(&self, raft: &Raft) -> Self {
-        Self { raft: Raft { check_command: None, ..raft.clone() }, ..self.clone() }
+        let raft = Raft { check_command: None, ..raft.clone() };
+        Self { raft, client: self.client, serials: Arc::clone(&self.serials) }
     }
 
     /// Returns the session's ID, a random number below 2^53 that no other group or log shares.

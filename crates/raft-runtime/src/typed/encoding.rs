@@ -4,12 +4,16 @@
 //! A named value is the byte 0xc1, which MessagePack never uses, and then three values in that
 //! format: the version of the program, the fingerprint, and the value itself.
 
+mod buffers;
 mod fingerprint;
 mod limits;
 mod loss;
 
+use std::io::Write;
+
 use bytes::Bytes;
 use raft_core::{EntryId, FatalError};
+use rmp_serde::decode::Error as DecodeError;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize as _, Serialize};
 
@@ -72,19 +76,31 @@ impl Format {
     }
 
     /// Encodes a value that is not stored, and so needs no checks.
-    pub(super) fn write(self, value: &impl Serialize) -> Result<Vec<u8>, String> {
-        self.write_with(0, value)
+    pub(super) fn write(self, value: &impl Serialize) -> Result<Bytes, String> {
+        buffers::collect(|buffer| self.write_to(buffer, 0, value))
     }
 
-    fn write_with(self, fingerprint: u64, value: &impl Serialize) -> Result<Vec<u8>, String> {
+    fn write_to(
+        self,
+        to: &mut impl Write,
+        fingerprint: u64,
+        value: &impl Serialize,
+    ) -> Result<(), String> {
         if self.encoding == Encoding::Compact {
-            return postcard::to_allocvec(value).map_err(|it| format!("{it}; {COMPACT_REMEDY}"));
+            return buffers::write_compact(to, value).map_err(|error| self.explain(error));
         }
-        let mut bytes = Vec::with_capacity(128);
-        bytes.push(NAMED);
-        write_named(&mut bytes, &self.version)?;
-        write_named(&mut bytes, &fingerprint)?;
-        write_named(&mut bytes, value).map(|()| bytes)
+        to.write_all(&[NAMED]).map_err(|error| error.to_string())?;
+        write_named(to, &self.version)?;
+        write_named(to, &fingerprint)?;
+        write_named(to, value)
+    }
+
+    /// Adds the likely remedy to an error.
+    fn explain(self, error: impl std::fmt::Display) -> String {
+        match self.encoding {
+            Encoding::Compact => format!("{error}; {COMPACT_REMEDY}"),
+            Encoding::Named => error.to_string(),
+        }
     }
 
     /// Encodes a value, and reads it back. A large value is dropped before its copy is made.
@@ -92,18 +108,28 @@ impl Format {
         self,
         value: impl Serialize,
     ) -> Result<Bytes, String> {
-        let is_named = self.encoding == Encoding::Named;
-        let explain = |it| if is_named { it } else { format!("{it}; {COMPACT_REMEDY}") };
-        let written = fingerprint(&value, self.encoding).map_err(explain)?;
-        let bytes = self.write_with(written, &value)?;
+        // A compact value needs this pass even if its bytes survive the round trip. The pass finds
+        // skipped fields, after which the same bytes can decode as another value.
+        let written = fingerprint(&value, self.encoding).map_err(|error| self.explain(error))?;
+        let bytes = buffers::collect(|buffer| self.write_to(buffer, written, &value))?;
         drop(value);
-        if is_named && !Named::<T>::take(&mut &bytes[..])?.is_same {
-            return Err(CHANGED.to_owned());
+        self.read_back::<T>(&bytes, written).map(|()| bytes)
+    }
+
+    /// Checks that the bytes decode as the value whose fingerprint is `written`.
+    fn read_back<T: Serialize + DeserializeOwned>(
+        self,
+        bytes: &[u8],
+        written: u64,
+    ) -> Result<(), String> {
+        if self.encoding == Encoding::Compact {
+            let read = self.read::<T>(bytes).map_err(|error| self.explain(error))?;
+            return self.check_compact(read, bytes, written);
         }
-        if !is_named {
-            self.check_compact(self.read::<T>(&bytes).map_err(explain)?, &bytes, written)?;
+        if read_unchanged::<T>(bytes).is_some() || Named::<T>::take(&mut &bytes[..])?.is_same {
+            return Ok(());
         }
-        Ok(bytes.into())
+        Err(CHANGED.to_owned())
     }
 
     /// Checks a value that was read from these bytes. A program may normalize what it reads, as
@@ -114,10 +140,11 @@ impl Format {
         bytes: &[u8],
         variants: u64,
     ) -> Result<(), String> {
-        let again = self.write(&read)?;
-        if again == bytes {
+        if buffers::is_compact_form(&read, bytes) {
             return Ok(());
-        } else if fingerprint(&read, self.encoding)? != variants {
+        }
+        let again = self.write(&read)?;
+        if fingerprint(&read, self.encoding)? != variants {
             return Err(SHIFTED.to_owned());
         }
         let first = fingerprint(&read, Encoding::Named);
@@ -139,7 +166,7 @@ impl Format {
         id: EntryId,
         bytes: &[u8],
     ) -> Result<C, FatalError> {
-        self.dropping_below(0).read(bytes).map_err(|reason| {
+        self.dropping_below(0).read_admitted(bytes).map_err(|reason| {
             FatalError::new(format!(
                 "entry {id}: cannot decode its {} bytes as a command, possibly because another \
                  version of this application wrote the entry: {reason}",
@@ -159,6 +186,10 @@ impl Format {
         })
     }
 
+    /// Encodes a result, or the reason why it can't be encoded.
+    ///
+    /// The writer has to make this check. A remote client may have other types than the node, so it
+    /// can't tell a result that changed from one that it reads differently.
     pub(crate) fn write_answer<A: Serialize + DeserializeOwned>(self, answer: A) -> Bytes {
         let bytes = self.write_checked::<A>(answer);
         bytes.unwrap_or_else(|reason| [NO_ANSWER, reason.as_bytes()].concat().into())
@@ -170,7 +201,7 @@ impl Format {
     ) -> Result<A, WriteError> {
         let answer = match bytes.strip_prefix(NO_ANSWER) {
             Some(reason) => Err(String::from_utf8_lossy(reason).into_owned()),
-            None => self.dropping_below(self.version).read(bytes),
+            None => self.dropping_below(self.version).read_admitted(bytes),
         };
         answer.map_err(|reason| WriteError::UnreadableAnswer { reason })
     }
@@ -181,14 +212,18 @@ impl Format {
         bytes: &[u8],
     ) -> Result<T, String> {
         if self.encoding == Encoding::Compact {
-            limits::check::<T>(&mut postcard::Deserializer::from_bytes(bytes), bytes.len())?;
-        } else {
-            let (_, _, value) = named_head(bytes)?;
-            let reader = || rmp_serde::Deserializer::from_read_ref(value).with_human_readable();
-            limits::check::<IgnoredAny>(&mut reader(), bytes.len())?;
-            limits::check::<T>(&mut reader(), bytes.len())?;
+            let mut reader = postcard::Deserializer::from_bytes(bytes);
+            let value = limits::decode(&mut reader, bytes.len())?;
+            let rest = reader.finalize().map_err(|error| error.to_string())?;
+            return expect_end(rest).map(|()| value);
         }
-        self.dropping_below(0).read(bytes)
+        let (version, written, all) = named_head(bytes)?;
+        let mut rest = all;
+        limits::decode::<IgnoredAny>(&mut rmp_serde::Deserializer::new(&mut rest), bytes.len())?;
+        expect_end(rest)?;
+        let mut reader = rmp_serde::Deserializer::from_read_ref(all).with_human_readable();
+        let value = limits::decode(&mut reader, bytes.len())?;
+        self.dropping_below(0).refuse_loss(Named::new(version, written, value, all))
     }
 
     /// Decodes an answer at a remote client. The node may be later, and have more fields.
@@ -209,10 +244,18 @@ impl Format {
         mut bytes: &[u8],
     ) -> Result<T, String> {
         let value = self.take(&mut bytes)?;
-        bytes
-            .is_empty()
-            .then_some(value)
-            .ok_or_else(|| format!("{} unexpected bytes after the value", bytes.len()))
+        expect_end(bytes).map(|()| value)
+    }
+
+    /// Like [`read`](Self::read), but faster, for bytes that a member checked when it accepted
+    /// them. Other bytes could be nested deeply enough to overflow the stack.
+    fn read_admitted<T: Serialize + DeserializeOwned>(self, bytes: &[u8]) -> Result<T, String> {
+        if self.encoding == Encoding::Named
+            && let Some(value) = read_unchanged(bytes)
+        {
+            return Ok(value);
+        }
+        self.read(bytes)
     }
 
     /// Decodes the value with which the bytes begin, and leaves the rest.
@@ -225,7 +268,12 @@ impl Format {
             *bytes = rest;
             return Ok(value);
         }
-        let Named { version, value, is_same, stored } = Named::<T>::take(bytes)?;
+        self.refuse_loss(Named::take(bytes)?)
+    }
+
+    /// Returns the value, unless decoding it dropped data that this version must keep.
+    fn refuse_loss<T: Serialize>(self, named: Named<'_, T>) -> Result<T, String> {
+        let Named { version, value, is_same, stored } = named;
         if !(is_same || version < self.drops_below.min(self.version)) {
             let mut again = Vec::new();
             write_named(&mut again, &value)?;
@@ -240,6 +288,13 @@ impl Format {
         }
         Ok(value)
     }
+}
+
+fn expect_end(rest: &[u8]) -> Result<(), String> {
+    if rest.is_empty() {
+        return Ok(());
+    }
+    Err(format!("{} unexpected bytes after the value", rest.len()))
 }
 
 pub(super) fn warn_of_no_fingerprint(error: &impl std::fmt::Display) {
@@ -259,16 +314,41 @@ struct Named<'a, T> {
 impl<'a, T: Serialize + DeserializeOwned> Named<'a, T> {
     fn take(bytes: &mut &'a [u8]) -> Result<Self, String> {
         let (version, written, all) = named_head(bytes)?;
-        let failed = |error: rmp_serde::decode::Error| error.to_string();
+        let failed = |error: DecodeError| error.to_string();
         *bytes = all;
         // Only the reader of a slice lends its texts to a type, and it does not say where it ends.
         IgnoredAny::deserialize(&mut rmp_serde::Deserializer::new(&mut *bytes)).map_err(failed)?;
         let stored = &all[..all.len() - bytes.len()];
         let mut reader = rmp_serde::Deserializer::from_read_ref(stored).with_human_readable();
         let value = T::deserialize(&mut reader).map_err(failed)?;
-        let is_same = fingerprint(&value, Encoding::Named) == Ok(written);
-        Ok(Self { version, value, is_same, stored })
+        Ok(Self::new(version, written, value, stored))
     }
+
+    fn new(version: u32, written: u64, value: T, stored: &'a [u8]) -> Self {
+        let is_same = fingerprint(&value, Encoding::Named) == Ok(written);
+        Self { version, value, is_same, stored }
+    }
+}
+
+/// Decodes a named value in a single pass. Returns `None` unless the bytes hold exactly one value
+/// and it has the fingerprint that its writer saw. [`Named::take`] can then find out what is wrong.
+fn read_unchanged<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let rest = bytes.strip_prefix(&[NAMED])?;
+    decode_unchanged(&mut rmp_serde::Deserializer::from_read_ref(rest).with_human_readable())
+}
+
+/// Does the work of [`read_unchanged`] with a reader that has passed the first byte.
+fn decode_unchanged<'de, T, R>(reader: &mut R) -> Option<T>
+where
+    T: Serialize + DeserializeOwned,
+    for<'a> &'a mut R: serde::Deserializer<'de, Error = DecodeError>,
+{
+    let _version = u32::deserialize(&mut *reader).ok()?;
+    let written = u64::deserialize(&mut *reader).ok()?;
+    let value = T::deserialize(&mut *reader).ok()?;
+    // The reader doesn't tell its position, but only at the end does it fail to read a marker.
+    let is_at_end = matches!(bool::deserialize(reader), Err(DecodeError::InvalidMarkerRead(_)));
+    (is_at_end && fingerprint(&value, Encoding::Named) == Ok(written)).then_some(value)
 }
 
 /// The version and the fingerprint of a named value, and the bytes after them.
@@ -283,8 +363,8 @@ fn named_head(bytes: &[u8]) -> Result<(u32, u64, &[u8]), String> {
 
 /// Addresses and ids get their form for people, because serde reads that one inside of `flatten`,
 /// `tag` and `untagged`, whatever the format says.
-fn write_named(bytes: &mut Vec<u8>, value: &impl Serialize) -> Result<(), String> {
-    let mut writer = rmp_serde::Serializer::new(bytes).with_struct_map().with_human_readable();
+fn write_named(to: &mut impl Write, value: &impl Serialize) -> Result<(), String> {
+    let mut writer = rmp_serde::Serializer::new(to).with_struct_map().with_human_readable();
     value.serialize(&mut writer).map_err(|error| error.to_string())
 }
 

@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::error::WriteError;
 use crate::handle::raft::Raft;
 use crate::handle::session::Session;
+use crate::lock::RwLock;
 use crate::shared::pending::Response;
 
 /// Maximum number of sessions in which a command is tried, if each ends before the command is sent.
@@ -16,7 +17,16 @@ const SESSIONS_TRIED_MAX: usize = 3;
 
 /// The first proposal opens the session.
 #[derive(Clone, Default)]
-pub(super) struct Proposer(Arc<Mutex<Option<Session>>>);
+pub(super) struct Proposer(Arc<SharedSession>);
+
+#[derive(Default)]
+struct SharedSession {
+    /// Every proposal reads this, so the lock isn't an async one. A fair async lock would make all
+    /// callers queue up behind each task that it wakes.
+    current: RwLock<Option<Session>>,
+    /// Held by the task that opens a session.
+    opening: Mutex<()>,
+}
 
 impl Proposer {
     pub(super) async fn propose(
@@ -31,18 +41,26 @@ impl Proposer {
                 return answer;
             }
             // The session was idle and has been evicted.
-            self.0.lock().await.take_if(|last| last.client() == session.client());
+            self.0.current.write().take_if(|last| last.client() == session.client());
         }
         Err(WriteError::NoSession)
     }
 
     async fn session(&self, raft: &Raft) -> Result<Session, WriteError> {
-        // Another task may hold the lock while it opens the session, with a longer time limit.
-        let session = timeout_at(raft.deadline(), self.0.lock()).await;
-        let mut session = session.map_err(|_| WriteError::NoLeader)?;
-        if let Some(session) = &*session {
-            return Ok(session.through(raft));
+        if let Some(session) = self.current(raft) {
+            return Ok(session);
         }
-        Ok(session.insert(raft.open_numbered_session(Instant::now()).await?).clone())
+        // Another task may hold the lock while it opens the session, with a longer time limit.
+        let opening = timeout_at(raft.deadline(), self.0.opening.lock()).await;
+        let _opening = opening.map_err(|_| WriteError::NoLeader)?;
+        if let Some(session) = self.current(raft) {
+            return Ok(session);
+        }
+        let session = raft.open_numbered_session(Instant::now()).await?;
+        Ok(self.0.current.write().insert(session).through(raft))
+    }
+
+    fn current(&self, raft: &Raft) -> Option<Session> {
+        self.0.current.read().as_ref().map(|session| session.through(raft))
     }
 }

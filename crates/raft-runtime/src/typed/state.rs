@@ -227,7 +227,7 @@ impl<S: State> TypedStateMachine<S> {
 
     /// Encodes a value that is not stored.
     fn show(value: &impl Serialize) -> Bytes {
-        Self::FORMAT.write(value).expect("the type can be written by serde").into()
+        Self::FORMAT.write(value).expect("the type can be written by serde")
     }
 
     /// Waits for the command that is being applied, then locks the state for reading. `None` if a

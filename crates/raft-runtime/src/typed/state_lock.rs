@@ -66,8 +66,8 @@ impl<S> StateLock<S> {
         let changed = change(&mut state);
         drop(state);
         drop(notify);
-        if began.elapsed() >= LONG_COMMAND {
-            let waiting = self.waiting.lock();
+        let waiting = self.waiting.lock();
+        if *waiting > 0 && began.elapsed() >= LONG_COMMAND {
             // After the gap, the next command runs even if readers still wait.
             drop(self.fewer.wait_timeout_while(waiting, READER_GAP_MAX, |waiting| *waiting > 0));
         }

@@ -21,16 +21,19 @@ pub(crate) fn fingerprint(value: &impl Serialize, encoding: Encoding) -> Result<
     hash.map_err(|error| error.to_string())
 }
 
+#[inline]
 pub(super) const fn mix(hash: u64, more: u64) -> u64 {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
     let mixed = (hash.wrapping_add(ODD).wrapping_mul(ODD).rotate_left(29) ^ more).wrapping_mul(ODD);
     mixed ^ mixed >> 32
 }
 
+/// Inlining lets the compiler hash the names of fields and variants at compile time.
+#[inline]
 pub(super) fn mix_bytes(hash: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
-    let rest = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
-    words.iter().map(|word| u64::from_le_bytes(*word)).chain([rest]).fold(hash, mix)
+    let hash = words.iter().fold(hash, |hash, word| mix(hash, u64::from_le_bytes(*word)));
+    mix(hash, rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte)))
 }
 
 /// A serializer at this depth.
@@ -53,6 +56,7 @@ impl<const IS_NAMED: bool> Walker<IS_NAMED> {
         if IS_NAMED { mix_bytes(kind, bytes) } else { 0 }
     }
 
+    #[inline]
     fn variant(kind: u64, name: &str) -> u64 {
         mix_bytes(kind, name.as_bytes())
     }
@@ -240,6 +244,7 @@ macro_rules! fields {
             type Ok = u64;
             type Error = Error;
 
+            #[inline]
             fn serialize_field<T: Serialize + ?Sized>(
                 &mut self,
                 name: Name,

@@ -16,14 +16,14 @@ const DEPTH_MAX: usize = 128;
 const VALUES_PER_BYTE: usize = 16;
 const VALUES_MIN: usize = 1 << 16;
 
-/// Decodes a value of this many bytes, and drops it.
-pub(super) fn check<'de, T: Deserialize<'de>>(
+/// Decodes a value of this many bytes.
+pub(super) fn decode<'de, T: Deserialize<'de>>(
     from: impl Deserializer<'de>,
     bytes: usize,
-) -> Result<(), String> {
+) -> Result<T, String> {
     let used = Used::default();
     used.values_left.set(VALUES_MIN + VALUES_PER_BYTE * bytes);
-    let result = T::deserialize(Limited(from, &used)).map(drop).map_err(|it| it.to_string());
+    let result = T::deserialize(Limited(from, &used)).map_err(|error| error.to_string());
     // A type may ignore an error, and postcard drops its text.
     used.excess.take().map_or(result, Err)
 }

@@ -186,3 +186,46 @@ fn a_compact_value_may_be_normalized_when_it_is_read_but_not_misread() {
     assert_eq!(check(Command::Deposit(100.into())), Err(MISREAD.to_owned()));
     assert_eq!(check(Command::Name(" Ada ".to_owned())), Ok(()));
 }
+
+#[test]
+fn every_reader_of_commands_refuses_missing_and_extra_bytes() {
+    for format in [named(1), COMPACT] {
+        let whole = format.write_command(&ada()).unwrap();
+        let results = |bytes: &[u8]| {
+            [
+                format.read_command::<Second>(EntryId::ZERO, bytes).is_ok(),
+                format.read_limited::<Second>(bytes).is_ok(),
+                format.check::<Second>(bytes).is_ok(),
+            ]
+        };
+        assert_eq!(results(&whole), [true; 3]);
+        for len in 0..whole.len() {
+            assert_eq!(results(&whole[..len]), [false; 3], "{len} bytes");
+        }
+        for extra in 0..=u8::MAX {
+            assert_eq!(results(&[&whole[..], &[extra]].concat()), [false; 3], "byte {extra}");
+        }
+    }
+}
+
+#[test]
+fn a_command_of_a_remote_client_is_decoded_once_and_may_not_lose_a_field() {
+    thread_local!(static DECODED: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
+    #[derive(Serialize, Deserialize)]
+    #[serde(from = "u8")]
+    struct Counted(u8);
+    impl From<u8> for Counted {
+        fn from(number: u8) -> Self {
+            DECODED.set(DECODED.get() + 1);
+            Self(number)
+        }
+    }
+    for format in [named(1), COMPACT] {
+        let bytes = format.write_command(&Counted(7)).unwrap();
+        DECODED.set(0);
+        format.read_limited::<Counted>(&bytes).unwrap();
+        assert_eq!(DECODED.get(), 1);
+    }
+    let bytes = named(1).write_command(&Second { count: 1, ..ada() }).unwrap();
+    assert!(named(1).read_limited::<First>(&bytes).unwrap_err().contains(") would drop;"));
+}
