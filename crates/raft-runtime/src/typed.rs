@@ -2,6 +2,7 @@
 //! can read the data that it finds.
 
 pub(crate) mod compatibility;
+mod copier;
 pub(crate) mod database;
 pub(crate) mod encoding;
 mod groups;
@@ -9,5 +10,6 @@ mod proposer;
 pub(crate) mod replicated;
 pub(crate) mod replicated_database;
 pub(crate) mod schema;
+mod spool;
 pub(crate) mod state;
 pub(crate) mod state_lock;

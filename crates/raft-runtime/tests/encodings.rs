@@ -336,3 +336,25 @@ async fn try_propose_does_not_wait_for_room_in_its_session() {
     assert_eq!(first.await, Ok(()));
     ticks.raft().shutdown().await;
 }
+
+/// A snapshot of this size goes through a scratch file and comes in several chunks.
+async fn a_large_state_survives_a_restart<const IS_NAMED: bool>() {
+    let (dir, empty) = (tempfile::tempdir().unwrap(), List::<String, IS_NAMED>(Vec::new()));
+    let items: Vec<String> = ["a", "b", "c"].map(|letter| letter.repeat(300_000)).into();
+    let node = start(dir.path(), 1, &empty).unwrap().remove(0);
+    for item in &items {
+        node.propose(item.clone()).await.unwrap();
+    }
+    node.raft().snapshot().await.unwrap();
+    node.raft().shutdown().await;
+
+    let node = start(dir.path(), 1, &empty).unwrap().remove(0);
+    assert!(node.read(Linearizable, |list| list.0 == items).await.unwrap());
+    node.raft().shutdown().await;
+}
+
+#[tokio::test]
+async fn a_large_state_survives_a_restart_in_both_encodings() {
+    a_large_state_survives_a_restart::<false>().await;
+    a_large_state_survives_a_restart::<true>().await;
+}

@@ -227,6 +227,16 @@ impl SnapshotManager {
         Self::open_with(disk, "/snapshots").expect("memory does not fail")
     }
 
+    /// Returns the file system that holds the snapshots.
+    pub fn disk(&self) -> &Arc<dyn Disk> {
+        &self.disk
+    }
+
+    /// Returns the directory on [`disk`](Self::disk) that holds the snapshots.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// Sets the compression for snapshots that are built from now on. The default is
     /// [`SnapshotCompression::None`]. If the compression
     /// [isn't supported](SnapshotCompression::is_supported), [`build`](Self::build) fails.

@@ -23,7 +23,7 @@ const THREADS: usize = 64;
 const THREADS_MAX: usize = 4096;
 
 /// The stack of threads that decode states and commands is as large as that of a main thread.
-pub(super) const STACK_BYTES: usize = 8 << 20;
+pub(crate) const STACK_BYTES: usize = 8 << 20;
 
 /// The pool grows when no job has ended for this long.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -4,10 +4,12 @@
 //! A named value is the byte 0xc1, which MessagePack never uses, and then three values in that
 //! format: the version of the program, the fingerprint, and the value itself.
 
+mod adapter;
 mod buffers;
 mod fingerprint;
 mod limits;
 mod loss;
+mod streamed;
 
 use std::io::Write;
 

@@ -82,13 +82,15 @@ impl Builder {
         self.settings.check_command = Some(TypedStateMachine::<S>::check_command);
         TypedStateMachine::check_initial(&state)?;
         let state = TypedStateMachine::new(state);
-        let raft = self.application_version(S::VERSION).state_machine(state.clone()).start()?;
+        let raft =
+            self.application_version(S::VERSION).state_machine(state.with_copier()).start()?;
         Ok(Replicated::new(raft, state))
     }
 }
 
 impl<S: State> Replicated<S> {
     pub(crate) fn new(raft: Raft, state: TypedStateMachine<S>) -> Self {
+        state.keep_scratch_beside(&raft.node.metrics.snapshots);
         Self { raft, state, proposer: Proposer::default() }
     }
 

@@ -5,6 +5,8 @@
 //! * A command that cannot be decoded stops the node. If it were skipped, this node would diverge
 //!   from nodes that can decode it.
 
+use std::collections::VecDeque;
+use std::io::Read as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, RwLockReadGuard};
 
@@ -13,13 +15,17 @@ use raft_core::{
     ApplyWhen, Checksum, EntryId, FatalError, Fingerprint, GroupId, Index, SnapshotError,
     SnapshotSource, Splittable, StateMachine, StateMachineCodec, Term,
 };
+use raft_storage::SnapshotManager;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::{StartError, WriteError};
+use crate::lock::Mutex;
 use crate::shared::input::panic_message;
+use crate::typed::copier::Copier;
 use crate::typed::encoding::{Encoding, Format, fingerprint, warn_of_no_fingerprint};
-use crate::typed::state_lock::StateLock;
+use crate::typed::spool::{BLOCK_BYTES, ScratchDirectory, Spool};
+use crate::typed::state_lock::{SharedClone, StateLock};
 
 /// Your application's replicated data, and the commands that change it.
 ///
@@ -74,21 +80,15 @@ use crate::typed::state_lock::StateLock;
 ///
 /// # Memory use
 ///
-/// Plan for **three times the in-memory size of your state, plus twice its encoded size**. For
-/// example, if your state takes 1 GiB in memory and 400 MiB when encoded, allow about 4 GiB. In
-/// addition to the live state, a snapshot uses memory as follows:
+/// Taking a snapshot needs about **2.2 times the in-memory size of your state**, including the
+/// state itself, or 2.5 times for a large hash map. The node encodes the clone into a scratch file
+/// and drops the clone. It then decodes the file to check that the snapshot is readable. The
+/// decoded copy shares nothing with the live state, even if you use `Arc`.
 ///
-/// 1. The node clones the state and encodes the clone into a single buffer.
-/// 2. It decodes the buffer to check that the snapshot is readable. The decoded copy shares nothing
-///    with the live state, even if you use `Arc`.
-/// 3. With [`Encoding::Compact`], it encodes that copy into a second buffer and compares the two.
-///
-/// The node normally drops the clone before step 2. However, another thread hashes the clone to
-/// detect diverged replicas, so all three copies of the state can exist until the hash is done.
-///
-/// The same estimate covers installing a snapshot from a peer, when the node holds the old state,
-/// the encoded snapshot, and the new state at the same time. If your data is too large for this,
-/// implement [`Database`](crate::database::Database) instead.
+/// A node that installs a snapshot from a peer also holds the encoded snapshot in memory, so plan
+/// for 2.5 times the size of the state, plus its encoded size. For details, see
+/// `docs/library/state-machines.md`. If your data is too large for this, implement
+/// [`Database`](crate::database::Database) instead.
 pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// A command that changes the state.
     type Command: Serialize + DeserializeOwned + Send;
@@ -153,12 +153,17 @@ const CANNOT_SPLIT: &str = "the state cannot split: implement `State::split_grou
 /// Clones share the same state. Every query returns the whole state, encoded.
 ///
 /// A node that you build with `state_machine` doesn't check the bytes that you propose, so always
-/// encode commands with [`try_command`](Self::try_command).
+/// encode commands with [`try_command`](Self::try_command). Such a node also puts the scratch
+/// files for large snapshots in the system's temporary directory instead of its own storage.
 #[derive(Clone, Debug, Default)]
 pub struct TypedStateMachine<S> {
     state: Arc<StateLock<S>>,
     /// The part that a split has set aside. Only the clone that applies entries has it.
     part: Option<Arc<Part<S>>>,
+    /// Where snapshots are encoded. It's `None` until the state machine is part of a typed handle.
+    scratch: Arc<Mutex<Option<ScratchDirectory>>>,
+    /// Only the clone that applies entries has a thread, so the thread exits with the node.
+    copier: Copier,
 }
 
 /// The term and index of the entry that began a split, and the first state of the new group.
@@ -170,7 +175,18 @@ impl<S: State> TypedStateMachine<S> {
 
     /// Creates a state machine with this initial state, which must be the same on every node.
     pub fn new(state: S) -> Self {
-        Self { state: Arc::new(StateLock::new(state)), part: None }
+        let state = Arc::new(StateLock::new(state));
+        Self { state, part: None, scratch: Arc::default(), copier: Copier::default() }
+    }
+
+    /// Returns a clone that makes its copies of the state on a thread of its own.
+    pub(super) fn with_copier(&self) -> Self {
+        Self { copier: Copier::start(), ..self.clone() }
+    }
+
+    /// Makes all clones put their scratch files next to these snapshots.
+    pub(super) fn keep_scratch_beside(&self, snapshots: &SnapshotManager) {
+        *self.scratch.lock() = Some(ScratchDirectory::beside(snapshots));
     }
 
     /// Calls `look` with the current state.
@@ -244,6 +260,25 @@ impl<S: State> TypedStateMachine<S> {
     fn whole(&self) -> RwLockReadGuard<'_, S> {
         self.state.look().expect("no command panicked")
     }
+
+    /// A clone of the state. `None` if a command panicked.
+    fn freeze(&self) -> Option<SharedClone<S>> {
+        let state = Arc::clone(&self.state);
+        self.copier.run(move || state.freeze())
+    }
+
+    /// Returns a snapshot that calls `encode` when it's first read.
+    fn encode_later(
+        &self,
+        encode: impl FnOnce(ScratchDirectory) -> Encoded + Send + 'static,
+    ) -> Box<dyn SnapshotSource> {
+        let (scratch, copier) = (Arc::clone(&self.scratch), self.copier.clone());
+        let encode = move || {
+            let directory = scratch.lock().clone().unwrap_or_else(ScratchDirectory::temporary);
+            copier.run(move || encode(directory))
+        };
+        Box::new(Frozen { encode: Some(encode), spools: VecDeque::new(), offset: 0 })
+    }
 }
 
 impl<S: State> StateMachine for TypedStateMachine<S> {
@@ -261,12 +296,15 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
-        let (state, part) = (self.state.freeze().expect("no command panicked"), self.part.clone());
-        Ok(Box::new(Frozen(Some(move || {
-            let state = Self::FORMAT.write_checked::<S>(state)?;
-            let part = part.map(|part| Self::FORMAT.write_checked::<Part<S>>(&*part));
-            Ok(with_part(state, part.transpose()?))
-        }))))
+        let (state, part) = (self.freeze().expect("no command panicked"), self.part.clone());
+        Ok(self.encode_later(move |directory| {
+            let mut spools = vec![Self::FORMAT.write_spooled::<S>(state, directory.clone())?];
+            if let Some(part) = part {
+                spools.push(Spool::holding(PART));
+                spools.push(Self::FORMAT.write_spooled::<Part<S>>(&*part, directory)?);
+            }
+            Ok(spools)
+        }))
     }
 
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
@@ -295,7 +333,7 @@ impl<S: State> StateMachine for TypedStateMachine<S> {
     }
 
     fn fingerprint(&self) -> Option<Fingerprint> {
-        let state = self.state.freeze()?;
+        let state = self.freeze()?;
         Some(Box::new(move || {
             fingerprint(&state, Encoding::Named).inspect_err(warn_of_no_fingerprint).ok()
         }))
@@ -341,10 +379,10 @@ impl<S: State> Splittable for TypedStateMachine<S> {
 
     fn part(&self, id: EntryId) -> Result<Option<Box<dyn SnapshotSource>>, FatalError> {
         let is_meant = |it: &Arc<Part<S>>| EntryId::new(Term::new(it.0), Index::new(it.1)) == id;
-        let part = self.part.clone().filter(is_meant);
-        let frozen =
-            |it: Arc<Part<S>>| Frozen(Some(move || Self::FORMAT.write_checked::<S>(&it.2)));
-        Ok(part.map(|part| Box::new(frozen(part)) as _))
+        let Some(part) = self.part.clone().filter(is_meant) else { return Ok(None) };
+        Ok(Some(self.encode_later(move |directory| {
+            Ok(vec![Self::FORMAT.write_spooled::<S>(&part.2, directory)?])
+        })))
     }
 
     fn end_split(&mut self) -> Result<(), FatalError> {
@@ -388,13 +426,32 @@ impl<S: State> StateMachineCodec for TypedStateMachine<S> {
     }
 }
 
-/// Encodes a cloned state when the snapshot is read.
-struct Frozen<F>(Option<F>);
+/// The pieces of a snapshot, in order.
+type Encoded = Result<Vec<Spool>, SnapshotError>;
 
-impl<F: FnOnce() -> Result<Bytes, String> + Send> SnapshotSource for Frozen<F> {
+/// Encodes and checks a cloned state when the snapshot is first read, and then returns its bytes.
+struct Frozen<F> {
+    encode: Option<F>,
+    spools: VecDeque<Spool>,
+    /// How many bytes of the first spool have been returned.
+    offset: u64,
+}
+
+impl<F: FnOnce() -> Encoded + Send> SnapshotSource for Frozen<F> {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        let unreadable = |reason| format!("the state cannot be encoded and then decoded: {reason}");
-        let bytes = self.0.take().map(|encode| encode()).transpose();
-        bytes.map_err(|reason| SnapshotError::Malformed(unreadable(reason)))
+        if let Some(encode) = self.encode.take() {
+            self.spools = encode()?.into();
+        }
+        while let Some(spool) = self.spools.front() {
+            let mut chunk = Vec::new();
+            let mut block = spool.reader(self.offset).take(BLOCK_BYTES as u64);
+            if block.read_to_end(&mut chunk).map_err(SnapshotError::io)? > 0 {
+                self.offset += chunk.len() as u64;
+                return Ok(Some(chunk.into()));
+            }
+            self.spools.pop_front();
+            self.offset = 0;
+        }
+        Ok(None)
     }
 }
