@@ -9,4 +9,5 @@ mod propose_all;
 mod questions;
 pub(crate) mod raft;
 pub(crate) mod session;
+pub(crate) mod topics;
 mod versions;

@@ -89,6 +89,14 @@ pub mod placement {
     };
 }
 
+/// Asks another member about its running process, for example for a status page.
+///
+/// One node calls [`Raft::serve_topic`](crate::Raft::serve_topic), and the others call
+/// [`Raft::ask_member`](crate::Raft::ask_member). These items aren't exported from the crate root.
+pub mod topics {
+    pub use crate::handle::topics::{TopicError, TopicRequest, TopicRequests};
+}
+
 /// Connections between nodes: their settings, TLS, and the reasons for rejecting a peer.
 pub mod network {
     #[cfg(feature = "tls")]

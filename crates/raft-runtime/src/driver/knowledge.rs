@@ -17,7 +17,7 @@ use bytes::Bytes;
 use raft_core::{GroupId, Incarnation, NodeId, RaftConfig, Restored};
 use raft_planner::{Catalog, Fact};
 use raft_storage::Storage;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::driver::disk_thread::Disk;
@@ -43,10 +43,15 @@ pub(crate) struct Knowledge {
     /// Counts the open client ports, each of which holds a receiver. Nothing is ever sent, but a
     /// shutdown waits for the channel to close.
     pub(crate) listeners: watch::Sender<()>,
+    /// Where the requests of other members go, for each topic that the application serves.
+    pub(crate) topics: Mutex<BTreeMap<(GroupId, Bytes), TopicSender>>,
     /// What is known about each peer's process. A task holds the inner lock while it asks the peer,
     /// so the other groups wait for that response instead of asking too.
     peers: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<PeerProgram>>>>,
 }
+
+/// Passes a request for a topic to the application, in the form of a channel for the response.
+pub(crate) type TopicSender = mpsc::Sender<oneshot::Sender<Bytes>>;
 
 /// The settings and the identity of this node.
 #[derive(Debug)]

@@ -20,6 +20,7 @@ use crate::handle::change_codec::{
     encode_request, encode_response,
 };
 use crate::handle::raft::Raft;
+use crate::handle::topics::decode_topic_request;
 use crate::shared::input::{Input, Transfer, TransferOrigin};
 use crate::shared::pending::Refusal;
 
@@ -207,6 +208,13 @@ impl Raft {
         self.node.metrics.network().peers.get(&node)?.incarnation
     }
 
+    /// Returns the configuration that this node was started with. Its members are the initial
+    /// ones, so use [`membership`](Self::membership) for the current members.
+    #[expect(clippy::missing_panics_doc, reason = "a handle exists only after the node started")]
+    pub fn config(&self) -> &raft_core::RaftConfig {
+        &self.node.knowledge.node.get().expect("the node has started").config
+    }
+
     /// Returns the latest membership that this node knows about.
     pub async fn membership(&self) -> Membership {
         match self.status_now().await {
@@ -315,6 +323,10 @@ async fn handle(registry: Weak<Registry>, request: Bytes, operation_timeout: Dur
     }
     if let Some((group, question)) = Question::decode(request.clone()) {
         return question.serve(raft(group, operation_timeout)).await;
+    }
+    if let Some((group, topic)) = decode_topic_request(request.clone()) {
+        let Some(raft) = raft(group, operation_timeout) else { return Bytes::new() };
+        return raft.respond_to_topic(topic).await.unwrap_or_default();
     }
     let Ok((group, request, limit)) = decode_request(request) else { return Bytes::new() };
     let Some(raft) = raft(group, limit) else { return Bytes::new() };
