@@ -37,6 +37,7 @@
 //! * Service traits have no default methods. If your server omits a method, you get a compile error
 //!   instead of an `Unimplemented` response.
 
+mod admin;
 mod channel;
 mod codec;
 pub mod discovery;
@@ -47,6 +48,7 @@ pub use prost;
 pub use prost::bytes;
 pub use tonic;
 
+pub use crate::admin::{is_loopback_host, parse_node_id};
 pub use crate::channel::open_channel;
 pub use crate::duration::{DurationError, parse_duration};
 pub use crate::errors::EtcdError;
@@ -83,6 +85,24 @@ pub const SERIALIZABLE_HEADER: &str = "raftd-serializable";
 /// The gRPC metadata key that a member sets to `true` in its response to a membership change if it
 /// runs with `--initial-cluster-state=auto`.
 pub const AUTO_HEADER: &str = "raftd-auto";
+
+/// The gRPC metadata key that is set to `true` in the `Maintenance/Snapshot` response if the backup
+/// was taken without a quorum, and so may be missing acknowledged writes.
+pub const WITHOUT_QUORUM_HEADER: &str = "raftd-backup-without-quorum";
+
+/// The gRPC metadata key that the administration port of a service sets in every response.
+///
+/// A service is an application of the Raft library, not a key-value store. Its node IDs are decimal
+/// numbers that the operator chooses, and its peer addresses have the form `host:port`.
+pub const SERVICE_HEADER: &str = "raft-service";
+
+/// The binary gRPC metadata key for the name of the member that a request adds. A service takes the
+/// new node's ID from it. `raftd` and etcd ignore it.
+pub const NEW_MEMBER_HEADER: &str = "raft-new-member-bin";
+
+/// The binary gRPC metadata key for the settings that a service's new node needs. The response to
+/// the request that added the node has one value for each setting, in the form `NAME=value`.
+pub const START_HEADER: &str = "raft-start-bin";
 
 /// The key-value, watch, lease, cluster, maintenance, and auth services, and their messages.
 #[expect(

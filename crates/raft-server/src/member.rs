@@ -72,7 +72,6 @@ use crate::store::watchers::Watchers;
 use crate::telemetry::decisions::Decisions;
 use crate::telemetry::metrics::Metrics;
 
-pub(crate) use self::list::to_etcd_member;
 pub use self::reconfigure::RequestOrigin;
 
 /// The metadata of a call that requires a leader, with the value `true`.

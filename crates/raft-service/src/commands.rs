@@ -110,7 +110,7 @@ fn settings<H>(service: &Service<H>, arguments: &ArgMatches) -> Result<Settings,
 }
 
 /// For example, the variables of `job-queue` start with `JOB_QUEUE_`.
-fn variable_prefix(name: &str) -> String {
+pub(crate) fn variable_prefix(name: &str) -> String {
     format!("{}_", name.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_"))
 }
 

@@ -4,6 +4,7 @@
 //! it builds the `RaftConfig`. This module reads the remaining settings from the same collection.
 //! It reports all problems together, so that an operator can fix them in one round.
 
+mod admin;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use raft_runtime::{
     inspect,
 };
 
+use self::admin::AdminSettings;
 use self::values::{Values, is_address};
 use crate::error::ServiceError;
 use crate::error_chain::chain;
@@ -41,6 +43,7 @@ pub struct Config {
     /// The form of a log line.
     pub log_format: LogFormat,
     pub(crate) clients: Option<ClientPort>,
+    pub(crate) admin: Option<AdminSettings>,
     pub(crate) settings: Settings,
 }
 
@@ -68,6 +71,7 @@ impl Config {
         }
         let peers = raft.as_ref().and_then(|raft| peers(&mut values, raft));
         let clients = clients(&mut values);
+        let admin = AdminSettings::read(&mut values);
         let listen_monitoring = values.address("listen_monitoring");
         let (log_level, log_format) = log_options(&mut values);
 
@@ -82,6 +86,7 @@ impl Config {
                 log_level,
                 log_format,
                 clients,
+                admin,
                 settings,
             }),
             _ => Err(ServiceError::Settings(problems)),
@@ -92,7 +97,8 @@ impl Config {
     pub(crate) fn tls_in_use(&self) -> Vec<Tls> {
         let clients = self.clients.as_ref().map(|port| &port.protection);
         let all = [Some(&self.peers.protection), clients].into_iter().flatten();
-        all.filter_map(Protection::tls).cloned().collect()
+        let admin = self.admin.as_ref().and_then(AdminSettings::tls);
+        all.filter_map(Protection::tls).chain(admin).cloned().collect()
     }
 
     /// Checks the certificates and the data directory, without changing anything.
@@ -108,6 +114,9 @@ impl Config {
             let problem = "a client could pose as a peer; use TLS between peers, and either sign \
                            client certificates with another CA or set peer_allowed_names";
             return Err(ServiceError::Settings(vec![problem.to_owned()]));
+        }
+        if let Some(admin) = &self.admin {
+            admin.port().check()?;
         }
         self.check_data_dir()
     }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use raft_runtime::{Identity, StartError};
 
+use crate::admin::AdminError;
 use crate::recovery::fence::Fence;
 
 /// An error of any type, as an application's task returns it.
@@ -45,6 +46,9 @@ pub enum ServiceError {
     /// The node can't start.
     #[error(transparent)]
     Start(#[from] StartError),
+    /// The administration port can't be opened.
+    #[error(transparent)]
+    Admin(#[from] AdminError),
     /// The operating system failed a request, such as opening a port or a file.
     #[error("{what}")]
     Io {
@@ -84,6 +88,7 @@ impl ServiceError {
             | Self::ForeignDirectory { .. }
             | Self::Recovered { .. }
             | Self::Start(_)
+            | Self::Admin(_)
             | Self::Io { .. }
             | Self::Failed(_)
             | Self::Halted(_)

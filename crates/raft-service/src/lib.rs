@@ -31,13 +31,17 @@
 //!
 //! This crate works on Linux and other Unix systems.
 
+pub mod admin;
 pub mod backups;
 pub mod clock;
 mod commands;
 mod config;
+pub mod console;
 mod error;
 pub mod error_chain;
+pub mod health;
 pub mod logging;
+pub mod members;
 pub mod metrics;
 pub mod monitoring;
 mod node;
@@ -56,4 +60,5 @@ pub use self::service::Service;
 /// The examples in the manual are compiled with the tests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/library/production.md")]
+#[doc = include_str!("../../../docs/library/administration.md")]
 struct Guide;

@@ -7,7 +7,10 @@ use raft_runtime::{FileStorage, Halted, Raft, StartError, TcpTransport};
 use tokio::net::TcpListener;
 use tokio::task::{JoinSet, spawn_blocking};
 
+use crate::admin::{AdminError, AdminPort, NewMember};
+use crate::commands::variable_prefix;
 use crate::config::Config;
+use crate::console::{Console, Machine};
 use crate::error::{BoxError, ServiceError};
 use crate::monitoring::Monitor;
 use crate::service::Service;
@@ -51,6 +54,7 @@ pub struct Running<H> {
     node: Node<H>,
     /// If one of these fails, the node shuts down. They are canceled once it has stopped.
     tasks: JoinSet<Result<(), BoxError>>,
+    admin: Option<AdminPort>,
 }
 
 impl<H: Clone + Send + Sync + 'static> Service<H> {
@@ -85,10 +89,18 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
             raft.shutdown().await;
             return Err(error.into());
         }
+        let console = Console::new(&raft).with_name(self.name, self.version);
+        let admin = match serve_administrators(&config, console) {
+            Ok(admin) => admin,
+            Err(error) => {
+                raft.shutdown().await;
+                return Err(error.into());
+            }
+        };
 
         let monitor = Monitor::new(raft.clone());
         let node = Node { handle, raft, monitor, config };
-        let mut running = Running { node: node.clone(), tasks: JoinSet::new() };
+        let mut running = Running { node: node.clone(), tasks: JoinSet::new(), admin };
         running.spawn(node.monitor.clone().watch_certificates(node.config.tls_in_use()));
         if let Some(listener) = monitoring {
             running.spawn(node.monitor.clone().serve(listener));
@@ -98,6 +110,27 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
         }
         Ok(running)
     }
+}
+
+/// Opens the administration port, if the settings ask for one.
+fn serve_administrators(
+    config: &Config,
+    console: Console,
+) -> Result<Option<AdminPort>, AdminError> {
+    let Some(settings) = &config.admin else { return Ok(None) };
+    let (prefix, cluster) = (variable_prefix(&console.name), config.raft.cluster.get());
+    let start_settings = move |member: &NewMember<'_>| {
+        let values = [
+            ("ID", member.id.get().to_string()),
+            ("ADDRESS", member.address.to_owned()),
+            ("CLUSTER", cluster.to_string()),
+            ("JOIN", "true".to_owned()),
+        ];
+        values.into_iter().map(|(name, value)| (format!("{prefix}{name}"), value)).collect()
+    };
+    let machine = Machine::new(vec![config.data_dir.clone()], config.tls_in_use());
+    let port = settings.port().with_start_settings(start_settings);
+    port.start(console.with_machine(machine)).map(Some)
 }
 
 /// Opens the port that a setting names, if the setting has a value.
@@ -136,6 +169,9 @@ impl<H> Running<H> {
         notify("STOPPING=1");
         raft.shutdown().await;
         self.tasks.shutdown().await;
+        if let Some(admin) = self.admin.take() {
+            admin.closed().await;
+        }
         // Tasks often fail because the node has stopped, so the node's own reason comes first.
         match raft.stopped().await {
             Ok(()) => failure.map_or(Ok(()), Err),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -85,13 +85,26 @@ impl Port {
 impl Guard {
     /// Returns the connection, and the name in the verified certificate of the client.
     pub async fn admit(&self, stream: TcpStream) -> io::Result<(Link, Option<String>)> {
+        let (socket, name) = self.handshake(stream).await?;
+        Ok((Link::new(socket, Kind::Call, Kind::Reply), name))
+    }
+
+    /// Like [`admit`](Self::admit), for a port that speaks a protocol of its own.
+    pub async fn secure(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(impl AsyncRead + AsyncWrite + Send + Unpin + use<>, Option<String>)> {
+        self.handshake(stream).await
+    }
+
+    async fn handshake(&self, stream: TcpStream) -> io::Result<(Socket, Option<String>)> {
         stream.set_nodelay(true)?;
         let socket = self.security.accept(stream, HANDSHAKE_TIME_MAX).await.map_err(invalid)?;
         #[cfg(feature = "tls")]
         let name = socket.any_client_name();
         #[cfg(not(feature = "tls"))]
         let name = None;
-        Ok((Link::new(socket, Kind::Call, Kind::Reply), name))
+        Ok((socket, name))
     }
 
     /// Logs a warning, unless clients have caused many just now.

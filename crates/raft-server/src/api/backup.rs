@@ -91,9 +91,7 @@ impl BackupFormat {
 /// The request metadata key that selects the backup format. Its value is `etcd` or `raftd`.
 pub const FORMAT_HEADER: &str = "raftd-backup-format";
 
-/// The response metadata key that is set to `true` if the backup was taken without a quorum, and so
-/// may be missing acknowledged writes.
-pub const WITHOUT_QUORUM_HEADER: &str = "raftd-backup-without-quorum";
+pub use raft_api::WITHOUT_QUORUM_HEADER;
 
 /// The user agent of `raftctl` 0.1.0, which is the name of its gRPC library.
 const RAFTCTL_0_1_0_AGENT: &str = "tonic/0.14.9";

@@ -9,10 +9,11 @@ use raft_api::etcdserverpb::cluster_server::Cluster;
 use raft_api::membership as own;
 use raft_api::membership::change::Kind;
 use raft_api::tonic::{Request, Response, Status, async_trait};
+use raft_service::members::to_etcd_member;
 
 use super::Api;
 use crate::auth::{Access, Caller};
-use crate::member::{RequestOrigin, to_etcd_member};
+use crate::member::RequestOrigin;
 
 impl Api {
     /// Makes one change. Returns the members after it, and the id of the one that was added.

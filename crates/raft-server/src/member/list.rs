@@ -2,7 +2,8 @@
 
 use raft_api::etcdserverpb as pb;
 use raft_api::membership as own;
-use raft_runtime::{Membership, NodeId, Promotion};
+use raft_runtime::Membership;
+use raft_service::members::{member_states, to_etcd_member};
 
 use super::Member;
 use super::state_machine::Announced;
@@ -66,47 +67,19 @@ impl Member {
 
 /// Every member with all that is known of it.
 fn states(membership: &Membership, announced: &Announced, scheme: Scheme) -> Vec<own::MemberState> {
-    let state = |node: &NodeId| {
-        let id = node.get();
-        let member = &membership.members()[node];
-        let known = announced.get(id).unwrap_or_default();
-        let address = String::from_utf8_lossy(&member.address).into_owned();
-        let url = url(scheme, &address);
+    let with_announcement = |state: own::MemberState| {
+        let known = announced.get(state.id).unwrap_or_default();
+        let address = state.peer_urls.first().map_or("", String::as_str);
+        let url = url(scheme, address);
         let is_known = address.is_empty() || known.peer_urls.contains(&url);
-        let (promotion, replaces) = plan(membership.promotion(*node));
         own::MemberState {
-            id,
             name: known.name,
             peer_urls: if is_known { known.peer_urls } else { vec![url] },
             client_urls: known.client_urls,
-            is_voter: membership.voters().contains(node),
-            is_outgoing: membership.outgoing().contains(node)
-                && !membership.voters().contains(node),
-            promotion: promotion.into(),
-            replaces,
-            incarnation: member.incarnation.map(|it| it.to_string()).unwrap_or_default(),
+            ..state
         }
     };
-    membership.members().keys().map(state).collect()
-}
-
-fn plan(promotion: Promotion) -> (own::Promotion, u64) {
-    match promotion {
-        Promotion::Manual => (own::Promotion::Manual, 0),
-        Promotion::Automatic => (own::Promotion::Automatic, 0),
-        Promotion::Replaces(old) => (own::Promotion::Automatic, old.get()),
-    }
-}
-
-/// Converts a member to etcd's type.
-pub(crate) fn to_etcd_member(state: own::MemberState) -> pb::Member {
-    pb::Member {
-        id: state.id,
-        name: state.name,
-        peer_urls: state.peer_urls,
-        client_urls: state.client_urls,
-        is_learner: !state.is_voter && !state.is_outgoing,
-    }
+    member_states(membership).into_iter().map(with_announcement).collect()
 }
 
 /// The URL of a member at an address of the membership.
@@ -117,6 +90,8 @@ fn url(scheme: Scheme, address: &str) -> String {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+
+    use raft_runtime::NodeId;
 
     use super::*;
 

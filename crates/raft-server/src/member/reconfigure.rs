@@ -32,6 +32,7 @@ use raft_runtime::{
     Change, ChangeError, ChangeRefusal, ChangeRequest, Incarnation, Membership, NodeId, Promotion,
     TransferError, TransferRefusal, probe,
 };
+use raft_service::health::{is_quorum_cut_off, reachable_nodes};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
@@ -297,7 +298,8 @@ impl Member {
         }
         let is_promotion = |change: &own::Change| matches!(change.kind, Some(Kind::Promote(_)));
         let is_promotion = request.changes.iter().any(is_promotion);
-        if !request.availability_at_risk && self.is_quorum_cut_off(&changes, &membership) {
+        let reachable = reachable_nodes(&self.raft);
+        if !request.availability_at_risk && is_quorum_cut_off(&changes, &membership, &reachable) {
             let error =
                 if is_promotion { EtcdError::LearnerNotReady } else { EtcdError::Unhealthy };
             return Err(error.into());
@@ -349,33 +351,6 @@ impl Member {
             }
             Some(_) | None => Ok(()),
         }
-    }
-
-    /// Whether too few of the voters that would be left are connected with this one. The node
-    /// checks this too, by recent messages; a broken connection shows it sooner.
-    fn is_quorum_cut_off(&self, changes: &[Change], membership: &Membership) -> bool {
-        let leaves = |node: &NodeId| {
-            changes.iter().any(|change| match change {
-                Change::Remove { node: gone } | Change::Demote { node: gone } => gone == node,
-                Change::AddLearner { .. }
-                | Change::Promote { .. }
-                | Change::Readmit { .. }
-                | Change::UpdateAddress { .. } => false,
-            })
-        };
-        let peers = self.raft.metrics().network().peers;
-        let is_reachable = |node: &NodeId| {
-            *node == self.raft.id() || peers.get(node).is_some_and(|peer| peer.is_connected)
-        };
-        let voters = membership.voters();
-        let will_vote = |node: &&NodeId| {
-            voters.contains(node) || changes.contains(&Change::Promote { node: **node })
-        };
-        let left: Vec<_> =
-            membership.members().keys().filter(will_vote).filter(|it| !leaves(it)).collect();
-        let reachable = left.iter().filter(|node| is_reachable(node)).count();
-        // A change that leaves no voter is another error, which the node reports.
-        !left.iter().copied().eq(voters) && !left.is_empty() && reachable <= left.len() / 2
     }
 
     /// Converts one part of a request to a change for the node, with the id of a new member or the

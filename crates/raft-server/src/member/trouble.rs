@@ -37,17 +37,7 @@ impl Member {
     /// Why no write commits although there is a leader, if that is so. Reads do not show it,
     /// because a voter whose disk hangs still answers.
     pub(crate) fn stall(&self) -> Option<String> {
-        let (status, unhealthy) = (self.raft.metrics().status(), self.raft.unhealthy_voters());
-        let is_stalled = status.leader.is_some()
-            && !unhealthy.is_empty()
-            && !status.membership.has_quorum(|node| !unhealthy.contains(&node));
-        is_stalled.then(|| {
-            format!(
-                "writes are stalled because too many voters are down or slow; start {}, or check \
-                 their disks",
-                self.names(&unhealthy)
-            )
-        })
+        raft_service::health::stall(&self.raft, |nodes| self.names(nodes))
     }
 
     /// Why an operator can't count on this member, although it may serve reads. Before a rolling

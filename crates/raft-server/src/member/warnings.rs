@@ -8,32 +8,16 @@
 //! Each warning names the member that it's about, and reads the same on every member that reports
 //! it. `raftctl status` and the console can therefore show it just once.
 
-use std::time::Duration;
-
-use raft_runtime::placement::{Condition, MoveReason};
+use raft_service::health::placement_warnings;
 
 use crate::member::Member;
 use crate::member::slow_disk::Symptom;
 
-/// How long an automatic move is reported. The alert `RaftLeaderMoved` fires for as long.
-const MOVE_AGE_MAX: Duration = Duration::from_mins(15);
-
 impl Member {
     /// Returns this member's current warnings.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let placement = self.raft.placement();
-        let mut warnings = Vec::new();
-        for member in &placement.members {
-            if matches!(member.condition, Condition::Slow | Condition::PartlyConnected) {
-                warnings.push(self.with_names(&member.to_string()));
-            }
-        }
-        if let Some(moved) = &placement.last_move
-            && moved.reason != MoveReason::Operator
-            && moved.age < MOVE_AGE_MAX
-        {
-            warnings.push(self.with_names(&moved.to_string()));
-        }
+        let of_library = placement_warnings(&self.raft);
+        let mut warnings: Vec<_> = of_library.iter().map(|text| self.with_names(text)).collect();
         warnings.extend(self.disk_watch.symptom().map(|symptom| self.describe_slow_disk(symptom)));
         warnings
     }

@@ -51,7 +51,7 @@ impl BackupFile {
         Ok(Self::of(frozen, application))
     }
 
-    pub(super) fn of(frozen: FrozenState, application: &str) -> Self {
+    pub(crate) fn of(frozen: FrozenState, application: &str) -> Self {
         let mut header = Header::default();
         header.cluster = frozen.cluster;
         header.applied = frozen.mark.id;

@@ -27,8 +27,13 @@ pub(crate) const fn setting(
 }
 
 /// The settings under their headings. The runtime's other settings follow under "Raft tuning".
-pub(crate) const SECTIONS: &[(&str, &[Setting])] =
-    &[("Node", NODE), ("Peers", PEERS), ("Clients", CLIENTS), ("Monitoring", MONITORING)];
+pub(crate) const SECTIONS: &[(&str, &[Setting])] = &[
+    ("Node", NODE),
+    ("Peers", PEERS),
+    ("Clients", CLIENTS),
+    ("Monitoring", MONITORING),
+    ("Administration", ADMINISTRATION),
+];
 
 #[rustfmt::skip]
 const NODE: &[Setting] = &[
@@ -68,6 +73,17 @@ const MONITORING: &[Setting] = &[
     setting("listen_monitoring", "HOST:PORT", "Where to serve /metrics, /livez, and /readyz"),
     setting("log_level", "LEVEL", "debug, info (default), warn, or error"),
     setting("log_format", "FORMAT", "json (default) or text"),
+];
+
+#[rustfmt::skip]
+const ADMINISTRATION: &[Setting] = &[
+    setting("listen_admin", "HOST:PORT", "Where to serve raftctl and the console [default: off]"),
+    setting("advertise_admin", "HOST:PORT", "Where raftctl --cluster reaches this node"),
+    setting("admin_cert_file", "FILE", "Certificate that this node presents to administrators"),
+    setting("admin_key_file", "FILE", "Private key of that certificate"),
+    setting("admin_ca_file", "FILE", "CA that signs the administrators' certificates"),
+    setting("admin_allowed_names", "LIST", "Common names of the administrators' certificates"),
+    setting("admin_plaintext", SWITCH, "Let anyone on this machine administer, without TLS"),
 ];
 
 /// Returns every setting with its heading, including those that the application has declared.

@@ -76,3 +76,19 @@ fn the_manual_describes_every_setting_of_the_service() {
         }
     }
 }
+
+#[test]
+fn administration_is_off_unless_it_is_secured_or_explicitly_local() {
+    assert!(read(ALONE).unwrap().admin.is_none());
+    let files = "admin_cert_file=a\nadmin_key_file=b\nadmin_ca_file=c";
+    for (address, lines, expected) in [
+        ("127.0.0.1:1", "", "listen_admin needs TLS"),
+        ("0.0.0.0:1", "admin_plaintext = true", "works only on a loopback address"),
+        ("0.0.0.0:1", files, "admin_allowed_names is required"),
+        ("127.0.0.1:1", "admin_plaintext = true\nadmin_allowed_names = alice", "contradicts"),
+        ("0.0.0.0:1", "admin_cert_file = a\nadmin_allowed_names = alice", "listen_admin needs TLS"),
+    ] {
+        let problems = problems(&format!("{ALONE}listen_admin = {address}\n{lines}"));
+        assert!(problems.len() == 1 && problems[0].contains(expected), "{lines}: {problems:?}");
+    }
+}

@@ -100,7 +100,7 @@ pub(super) fn is_address(text: &str) -> bool {
     })
 }
 
-fn is_loopback(address: &str) -> bool {
+pub(super) fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:")
         || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
 }

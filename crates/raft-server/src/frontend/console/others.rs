@@ -1,7 +1,6 @@
 //! Asks the other members for their views, at the client ports that they announced.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use http::header::HeaderValue;
 use http::{Request, StatusCode};
@@ -9,6 +8,7 @@ use http_body_util::{BodyExt as _, Limited};
 use raft_api::membership::MemberState;
 use raft_api::tonic::body::Body;
 use raft_api::tonic::transport::Channel;
+use raft_service::console::VIEW_TIME_MAX;
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -50,8 +50,8 @@ impl Others {
                     let view = fetch(channel.clone(), path, token).await?;
                     Ok((channel, view))
                 };
-                let late = || Err(format!("no response within {} ms", FETCH_TIME_MAX.as_millis()));
-                (id, timeout(FETCH_TIME_MAX, answer).await.unwrap_or_else(|_| late()))
+                let late = || Err(format!("no response within {} ms", VIEW_TIME_MAX.as_millis()));
+                (id, timeout(VIEW_TIME_MAX, answer).await.unwrap_or_else(|_| late()))
             });
         }
         let mut views = BTreeMap::new();
@@ -111,9 +111,6 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.last().map(ToString::to_string).unwrap_or_default()
 }
-
-/// A member that needs longer is shown as unreachable, so that it does not delay the others.
-const FETCH_TIME_MAX: Duration = Duration::from_millis(700);
 
 /// The limit of a view, which usually has some kilobytes.
 const VIEW_BYTES_MAX: usize = 1 << 20;

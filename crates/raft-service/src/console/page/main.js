@@ -24,7 +24,7 @@ async function look() {
   const headers = token ? { token } : {};
   const answer = await fetch("/console/state", { headers, signal: AbortSignal.timeout(PATIENCE) });
   const state = await answer.json();
-  if (answer.status === 401 || answer.status === 403) return askWho();
+  if ((answer.status === 401 || answer.status === 403) && !answer.headers.has("raft-service")) return askWho();
   if (!answer.ok) throw Object.assign(new Error(state.error), { trouble: state.trouble });
   at("sign-in").hidden = true;
   at("cluster").hidden = false;
@@ -32,7 +32,7 @@ async function look() {
   heardAt = Date.now();
   history.add(latest, heardAt);
   draw();
-  followUsage(latest, headers);
+  if (!latest.service) followUsage(latest, headers);
 }
 
 /** Returns the state with derived values: the leader, the quorums, and which members are behind. */
@@ -61,16 +61,21 @@ function understood(state) {
   // A voter in both the old and the new membership counts for both majorities.
   if (state.is_joint) quorums.push(half((member) => member.is_voter || member.is_outgoing));
   const term = Math.max(0, ...reached.map((member) => member.view.term));
-  return { ...state, members, leader, commit, quorums, term };
+  // The operator of a service chooses decimal IDs, but the state has all IDs in hexadecimal.
+  const shownId = (id) => (state.service && id ? BigInt(`0x${id}`).toString() : id);
+  return { ...state, members, leader, commit, quorums, term, shownId };
 }
 
 function draw() {
   const now = heardAt;
+  // A service is an application of the library, which has no keys, quota, or users.
+  const product = latest.service ?? "raftd";
+  for (const section of document.querySelectorAll(".key-value")) section.hidden = Boolean(latest.service);
   const { head, trouble, reported, warned, wait, means } = situation(latest);
   tell(at("headline"), head, { trouble, wait });
   tell(at("situation"), means, { reported, warned });
   at("cluster").dataset.phase = latest.leader ? "led" : "leaderless";
-  document.title = `${head} raftd cluster ${latest.cluster}`;
+  document.title = `${head} ${product} cluster ${latest.cluster}`;
   drawRate(now);
   drawMembers(latest);
   drawSizeAndBackups(latest);
@@ -82,7 +87,7 @@ function draw() {
   drawMembership(latest);
   const from = latest.members.find((member) => member.id === latest.from);
   tell(at("identity"), `Cluster ${latest.cluster} · Term ${count(latest.term)} · Viewed from ${from?.name ?? latest.from}`);
-  tell(at("about"), `raftd ${latest.version}`);
+  tell(at("about"), `${product} ${latest.version}`);
 }
 
 /** Changes a text only if it differs: screen readers announce every change. */

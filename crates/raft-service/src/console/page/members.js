@@ -10,9 +10,9 @@ const EXPIRY_WARNING = 30 * DAY;
 export function drawMembers(cluster) {
   const rows = cluster.members.map((member) => {
     const row = made("tr");
-    const name = Object.assign(made("th", member.name), { scope: "row", title: `Member ID ${member.id}` });
+    const name = Object.assign(made("th", member.name), { scope: "row", title: `Member ID ${cluster.shownId(member.id)}` });
     const address = made("td", member.client_urls[0] ?? member.peer_urls[0], "address");
-    address.title = `Client URLs: ${member.client_urls.join(", ")}\nPeer URLs: ${member.peer_urls.join(", ")}`;
+    address.title = cluster.service ? "Peer address" : `Client URLs: ${member.client_urls.join(", ")}\nPeer URLs: ${member.peer_urls.join(", ")}`;
     row.append(name, role(member), address, ...details(member, cluster));
     return row;
   });

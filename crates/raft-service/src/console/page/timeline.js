@@ -98,7 +98,7 @@ function node(tag, attributes) {
 
 /** Joins the events of all members into sentences: an election is one, whichever members report it. */
 function stories(events, cluster) {
-  const called = (id) => cluster.members.find((member) => member.id === id)?.name ?? id;
+  const called = (id) => cluster.members.find((member) => member.id === id)?.name ?? (cluster.service ? `n${cluster.shownId(id)}` : id);
   const told = [];
   const campaigns = new Map();
   const leads = new Set();

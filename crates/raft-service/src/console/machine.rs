@@ -3,15 +3,14 @@
 //! A stalled disk can block these reads for minutes, which is when an operator needs the console
 //! most. So only one read runs at a time, and the console omits the facts if it takes too long.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_storage::disk::{Disk as _, RealDisk};
+use raft_runtime::{Disk as _, RealDisk, Tls};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
-
-use crate::member::Member;
 
 /// What the file system says about a member.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,35 +23,44 @@ pub(super) struct Facts {
     pub(super) has_unreadable_certificate: bool,
 }
 
-/// The latest facts, and when they were read.
-#[derive(Debug, Default)]
-pub(super) struct Machine(Arc<Mutex<Option<(Instant, Facts)>>>);
+/// The directories and certificates of a node, whose free space and expiry the console shows.
+#[derive(Clone, Debug, Default)]
+pub struct Machine {
+    directories: Arc<[PathBuf]>,
+    certificates: Arc<[Tls]>,
+    /// The latest facts, and when they were read.
+    latest: Arc<Mutex<Option<(Instant, Facts)>>>,
+}
 
 impl Machine {
+    /// Describes a node that keeps its data in `directories` and uses these TLS settings.
+    pub fn new(directories: Vec<PathBuf>, certificates: Vec<Tls>) -> Self {
+        let (directories, certificates) = (directories.into(), certificates.into());
+        Self { directories, certificates, latest: Arc::default() }
+    }
+
     /// Returns recent facts, or `None` if the disk doesn't respond in time.
-    pub(super) async fn facts(&self, member: &Arc<Member>) -> Option<Facts> {
+    pub(super) async fn facts(&self) -> Option<Facts> {
         let facts = async {
-            let mut latest = Arc::clone(&self.0).lock_owned().await;
+            let mut latest = Arc::clone(&self.latest).lock_owned().await;
             if let Some((read_at, facts)) = *latest
                 && read_at.elapsed() < AGE_MAX
             {
                 return Some(facts);
             }
-            let (member, now) = (Arc::clone(member), Instant::now());
+            let (machine, now) = (self.clone(), Instant::now());
             // The task keeps the lock until it finishes, even if this request stops waiting.
-            spawn_blocking(move || latest.insert((now, read(&member))).1).await.ok()
+            spawn_blocking(move || latest.insert((now, read(&machine))).1).await.ok()
         };
         timeout(WAIT_MAX, facts).await.ok().flatten()
     }
 }
 
-fn read(member: &Member) -> Facts {
-    let config = &member.config;
-    let directories = [&config.data_dir].into_iter().chain(&config.wal_dir);
+fn read(machine: &Machine) -> Facts {
+    let directories = machine.directories.iter();
     let free_bytes = directories.filter_map(|path| RealDisk.free_bytes(path).ok()).min();
     let mut facts = Facts { free_bytes, ..Facts::default() };
-    let ports = config.ports.in_use().into_iter();
-    match ports.map(|tls| tls.certificate_ends()).collect::<Result<Vec<_>, _>>() {
+    match machine.certificates.iter().map(Tls::certificate_ends).collect::<Result<Vec<_>, _>>() {
         Ok(certificates) => {
             let expiries = certificates.into_iter().flatten().map(|(.., expiry)| expiry);
             facts.certificate_expiry = expiries.min();

@@ -1,0 +1,245 @@
+//! The state of a member and of the cluster, as JSON for the page.
+//!
+//! Ids are hexadecimal texts, times are milliseconds, absent things are null. Indexes are numbers:
+//! a page counts exactly up to 2^53.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use raft_api::membership::{MemberState, Promotion, ShowResponse};
+use raft_runtime::monitoring::{CatchUp, CatchUpStep};
+use raft_runtime::placement::MoveReason;
+use raft_runtime::{
+    Decision, DurationStats, EntryId, Event, EventRecord, Membership, Metrics, NodeId,
+    ProgressStatus, Raft, Stage, Status as NodeStatus,
+};
+use serde_json::{Map, Value, json};
+
+use super::machine::Machine;
+use crate::clock;
+
+/// Rewrites the library's messages, in which a node appears as `n3`, for an application that has
+/// other names for its members. By default, the messages stay as they are.
+pub trait Wording: Sync {
+    /// Replaces the node IDs in `text` with the application's names.
+    fn with_names(&self, text: &str) -> String {
+        text.to_owned()
+    }
+
+    /// Describes a decision that this node made as the leader.
+    fn describe_decision(&self, decision: &Decision) -> String {
+        self.with_names(&decision.to_string())
+    }
+}
+
+/// Returns the state of this member as a JSON object, or `None` if the node has stopped.
+///
+/// The caller adds the fields `version`, `troubles`, and `warnings`, and any that are its own.
+pub async fn own_view(raft: &Raft, machine: &Machine, wording: &dyn Wording) -> Option<Value> {
+    let machine = machine.facts().await.map(|facts| {
+        let certificate_expiry = facts.certificate_expiry.map(millis);
+        json!({
+            "free_bytes": facts.free_bytes,
+            "certificate_expiry": certificate_expiry,
+            "has_unreadable_certificate": facts.has_unreadable_certificate,
+        })
+    });
+    let status = raft.status_now().await?;
+    let measured = raft.metrics();
+    let (snapshots, network) = (measured.snapshots(), measured.network());
+    let newest = snapshots.newest.map(|newest| {
+        json!({
+            "index": newest.last_included.index.get(),
+            "bytes": newest.stored_bytes,
+            "age": measured.snapshot_age().map(millis),
+        })
+    });
+    let connected = network.peers.iter().filter(|(_, peer)| peer.is_connected);
+    let events = raft.recent_events();
+    let decisions = decisions(raft, wording, &events);
+    let events = &events[events.len().saturating_sub(EVENTS_MAX)..];
+    Some(json!({
+        "now": clock::unix_millis(),
+        "machine": machine,
+        "role": status.role.to_string(),
+        "term": status.term.get(),
+        "leader": status.leader.map(id),
+        "last": status.last.index.get(),
+        "durable": status.durable.get(),
+        "commit": status.commit_index.get(),
+        "applied": status.last_applied.get(),
+        "snapshot": newest,
+        "progress": progress(&status),
+        "inflight_bytes_max": raft.config().limits.inflight_bytes_max,
+        "connected": connected.map(|(node, _)| id(*node)).collect::<Vec<_>>(),
+        "waiting": measured.waiting(),
+        "stages": stages(&measured),
+        "has_room": measured.has_disk_room(),
+        "decisions": decisions,
+        // The page of a member of version 0.2 draws its bar from these two.
+        "fetching": network.snapshots.fetching(),
+        "fetched_bytes": network.snapshots.fetched.bytes,
+        "catch_up": raft.catch_up_progress().map(catch_up),
+        "serving": network.snapshots.serving,
+        "events": events.iter().map(|record| event(wording, record)).collect::<Vec<_>>(),
+    }))
+}
+
+fn catch_up(progress: CatchUp) -> Value {
+    let CatchUp { step, done, total, .. } = progress;
+    let (text, is_snapshot) = (progress.to_string(), step != CatchUpStep::Entries);
+    json!({ "text": text, "done": done, "total": total, "is_snapshot": is_snapshot })
+}
+
+/// What this member has decided by itself as a leader.
+fn decisions(raft: &Raft, wording: &dyn Wording, events: &[EventRecord]) -> Vec<Value> {
+    let of_leader = events.iter().filter_map(|event| {
+        let text = if let Event::Decided(decision) = &event.what {
+            wording.describe_decision(decision)
+        } else if let Event::LeaderMoved(moved) = &event.what
+            && moved.from == raft.id()
+            && moved.reason != MoveReason::Operator
+        {
+            wording.with_names(&moved.to_string())
+        } else {
+            return None;
+        };
+        Some(json!({ "at": unix_millis(event.at), "text": text }))
+    });
+    of_leader.collect()
+}
+
+/// Returns the whole cluster as a JSON object, from this member's list and the view of each member
+/// by its hexadecimal ID. In place of a view, a member may have an object with an `error`.
+pub fn cluster_view(
+    membership: &ShowResponse,
+    views: &BTreeMap<String, Value>,
+    version: &str,
+    election_timeout: Duration,
+) -> Value {
+    json!({
+        "cluster": format!("{:x}", membership.cluster_id),
+        "from": format!("{:x}", membership.member_id),
+        "version": version,
+        "election_timeout": millis(election_timeout),
+        "is_joint": membership.is_joint,
+        "members": membership.members.iter().map(state).collect::<Vec<_>>(),
+        "views": views,
+    })
+}
+
+fn state(state: &MemberState) -> Value {
+    json!({
+        "id": format!("{:x}", state.id),
+        "name": state.name,
+        "client_urls": state.client_urls,
+        "peer_urls": state.peer_urls,
+        "is_voter": state.is_voter,
+        "is_outgoing": state.is_outgoing,
+        "is_manual": state.promotion() == Promotion::Manual,
+    })
+}
+
+/// How long proposals spent in each stage, as cumulative counts for bounds in seconds.
+fn stages(measured: &Metrics) -> Value {
+    let one = |stage: Stage| {
+        let times = measured.stage(stage);
+        let bounds = DurationStats::BOUNDS.iter().map(|bound| json!(bound.as_secs_f64()));
+        let counts = times.buckets.iter().scan(0, |upto, count| {
+            *upto += count;
+            Some(*upto)
+        });
+        let buckets = bounds.chain([Value::Null]).zip(counts).collect::<Vec<_>>();
+        (stage.name().to_owned(), json!({ "count": times.count(), "buckets": buckets }))
+    };
+    Stage::ALL.into_iter().map(one).collect::<Map<_, _>>().into()
+}
+
+/// Progress of the followers; empty if this member is not the leader.
+fn progress(status: &NodeStatus) -> Vec<Value> {
+    let one = |(node, progress): &(NodeId, ProgressStatus)| {
+        json!({
+            "id": id(*node),
+            "mode": progress.mode.to_string(),
+            "match": progress.match_index.get(),
+            "accepted": progress.accepted.get(),
+            "next": progress.next_index.get(),
+            "inflight_bytes": progress.inflight_bytes,
+            "in_contact": progress.in_contact,
+        })
+    };
+    status.progress.iter().map(one).collect()
+}
+
+fn event(wording: &dyn Wording, event: &EventRecord) -> Value {
+    let mut fields = event_fields(wording, &event.what);
+    fields["number"] = event.number.into();
+    fields["at"] = unix_millis(event.at).into();
+    fields
+}
+
+fn event_fields(wording: &dyn Wording, what: &Event) -> Value {
+    let snapshot = |kind: &str, last: &EntryId| json!({ "kind": kind, "index": last.index.get() });
+    let peer = |kind: &str, peer: &NodeId| json!({ "kind": kind, "peer": id(*peer) });
+    match what {
+        Event::RoleChanged { term, role, leader, cause } => json!({
+            "kind": "role",
+            "term": term.get(),
+            "role": role.to_string(),
+            "leader": leader.map(id),
+            "cause": cause.to_string(),
+        }),
+        Event::MembershipChanged { membership } => members(membership),
+        Event::TransferBegun { to } => peer("transfer", to),
+        Event::TransferFailed { to } => peer("transfer failed", to),
+        Event::PeerConnected { peer: node } => peer("connected", node),
+        Event::PeerLost { peer: node } => peer("lost", node),
+        Event::Refused { by, reason } => {
+            json!({ "kind": "refused", "peer": id(*by), "reason": wording.with_names(reason) })
+        }
+        Event::SnapshotTaken { last_included } => snapshot("snapshot taken", last_included),
+        Event::SnapshotFailed => json!({ "kind": "snapshot failed" }),
+        Event::SnapshotOffered { to, last_included } => {
+            let mut fields = snapshot("snapshot offered", last_included);
+            fields["peer"] = id(*to).into();
+            fields
+        }
+        Event::SnapshotFetched { from, last_included } => {
+            let mut fields = snapshot("snapshot fetched", last_included);
+            fields["peer"] = id(*from).into();
+            fields
+        }
+        Event::SnapshotInstalled { last_included } => snapshot("snapshot installed", last_included),
+        Event::DiskStalled => json!({ "kind": "disk stalled" }),
+        Event::DiskFull => json!({ "kind": "disk full" }),
+        Event::DiskHasRoom => json!({ "kind": "disk has room" }),
+        Event::Stopped { reason } => json!({ "kind": "stopped", "reason": reason }),
+        // The page shows troubles while they last, and the library may have more events.
+        Event::Trouble(_) | _ => json!({ "kind": "other" }),
+    }
+}
+
+fn members(membership: &Membership) -> Value {
+    json!({
+        "kind": "membership",
+        "voters": membership.voters().iter().map(|node| id(*node)).collect::<Vec<_>>(),
+        "learners": membership.learners().map(id).collect::<Vec<_>>(),
+        "is_joint": membership.is_joint(),
+    })
+}
+
+pub(super) fn id(node: NodeId) -> String {
+    format!("{:x}", node.get())
+}
+
+fn unix_millis(time: SystemTime) -> u64 {
+    millis(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
+}
+
+pub(super) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The number of recent events in a view. It is more than occur between two requests, and the page
+/// keeps earlier ones.
+const EVENTS_MAX: usize = 48;
