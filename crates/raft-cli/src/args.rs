@@ -16,6 +16,7 @@ use crate::commands::auth::{AuthCommand, RoleCommand, UserCommand};
 use crate::commands::backup::BackupCommand;
 use crate::commands::check::CheckCommand;
 use crate::commands::completion::CompletionArgs;
+use crate::commands::console::ConsoleArgs;
 use crate::commands::elect::ElectArgs;
 use crate::commands::endpoint::{EndpointArgs, StatusArgs};
 use crate::commands::kv::{CompactArgs, DelArgs, GetArgs, PutArgs};
@@ -37,7 +38,8 @@ use crate::switches;
 
 /// Read and write keys in a raftd cluster, and manage its members, users, and backups
 ///
-/// raftctl accepts the same commands and options as etcdctl, and it also works with etcd.
+/// raftctl accepts the same commands and options as etcdctl, and it also works with etcd. To manage
+/// a service that is built on the Raft library, set --endpoints to its administration port.
 #[derive(Debug, Parser)]
 #[command(name = "raftctl", version, after_help = AFTER_HELP, max_term_width = 100)]
 // As in etcdctl: of an option that is given twice the last one counts, and `mem li` is enough.
@@ -97,6 +99,11 @@ pub(crate) enum Command {
     /// Prints the same columns as `endpoint status`, followed by the member's name and its raftd
     /// version.
     Status(StatusArgs),
+    /// Show an endpoint's console in your browser, using raftctl's credentials
+    ///
+    /// Prints an address on 127.0.0.1, and forwards the console's requests to the endpoints until
+    /// you interrupt it. While it runs, every user of this machine can view the console.
+    Console(ConsoleArgs),
     /// Show which key prefixes use the most space, like du
     Usage(UsageArgs),
     /// Show the busiest key prefixes and clients in the last minute

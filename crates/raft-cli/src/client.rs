@@ -31,6 +31,7 @@ use raft_api::etcdserverpb::kv_client::KvClient;
 use raft_api::etcdserverpb::lease_client::LeaseClient;
 use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_api::etcdserverpb::watch_client::WatchClient;
+use raft_api::health::health_client::HealthClient;
 use raft_api::membership::membership_client::MembershipClient;
 use raft_api::mirrorpb::mirror_client::MirrorClient;
 use raft_api::usagepb::usage_client::UsageClient;
@@ -391,6 +392,11 @@ impl Connection {
         MaintenanceClient::with_interceptor(self.channel, self.token)
     }
 
+    /// gRPC's standard health service.
+    pub(crate) fn health(self) -> HealthClient<WithToken> {
+        HealthClient::with_interceptor(self.channel, self.token)
+    }
+
     /// raftd's own service about the membership.
     pub(crate) fn membership(self) -> MembershipClient<WithToken> {
         MembershipClient::with_interceptor(self.channel, self.token)
@@ -418,15 +424,29 @@ impl Connection {
 
     /// A page of the server, such as `/metrics`.
     pub(crate) async fn page(self, path: &str) -> Result<Bytes, Status> {
-        let request = http::Request::get(path).body(tonic::body::Body::empty());
+        let request = http::Request::get(path).body(());
         let request = request.map_err(|error| Status::from_error(Box::new(error)))?;
-        let answer = self.channel.oneshot(request).await;
-        let answer = answer.map_err(|error| Status::from_error(Box::new(error)))?;
+        let answer = Self { token: Token(None), ..self }.send(request).await?;
         if answer.status().is_success() {
-            Ok(answer.into_body().collect().await?.to_bytes())
+            Ok(answer.into_body())
         } else {
             Err(Status::not_found(format!("{path} returned {}", answer.status())))
         }
+    }
+
+    /// Sends a plain HTTP request with the user's token, and returns the whole response.
+    pub(crate) async fn send(
+        self,
+        mut request: http::Request<()>,
+    ) -> Result<http::Response<Bytes>, Status> {
+        let token = self.token.0.and_then(|token| token.as_bytes().try_into().ok());
+        if let Some(token) = token {
+            request.headers_mut().insert("token", token);
+        }
+        let response = self.channel.oneshot(request.map(|()| tonic::body::Body::empty())).await;
+        let response = response.map_err(|error| Status::from_error(Box::new(error)))?;
+        let (head, body) = response.into_parts();
+        Ok(http::Response::from_parts(head, body.collect().await?.to_bytes()))
     }
 
     /// A second handle of the same connection, for a call after this one.

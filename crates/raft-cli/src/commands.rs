@@ -4,6 +4,7 @@ pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod completion;
+pub(crate) mod console;
 pub(crate) mod elect;
 pub(crate) mod endpoint;
 pub(crate) mod kv;

@@ -17,6 +17,7 @@ use tonic::{Code, Status};
 use crate::backup_file::Unusable;
 use crate::endpoint::Endpoint;
 use crate::input::InputError;
+use crate::server::Server;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +48,9 @@ pub(crate) enum CliError {
     /// Continuous backups cannot be listed.
     #[error("{0}")]
     Backups(String),
+    /// The console cannot be shown.
+    #[error("{0}")]
+    Console(String),
     /// The command cannot be run with these arguments.
     #[error("{0}")]
     Usage(String),
@@ -84,6 +88,9 @@ pub(crate) enum CliError {
          through any member"
     )]
     NoLeaderAmongEndpoints,
+    /// The leader of a service has no known administration port.
+    #[error("the leader's administration port is unknown; add its address to --endpoints")]
+    NoPortOfLeader,
     /// The answer came but could not be printed.
     #[error("standard output: {0}")]
     Output(io::Error),
@@ -162,8 +169,10 @@ impl CliError {
             Self::Call(_)
             | Self::Member { .. }
             | Self::NoLeaderAmongEndpoints
+            | Self::NoPortOfLeader
             | Self::Discovery(_)
             | Self::Backups(_)
+            | Self::Console(_)
             | Self::Expired { .. }
             | Self::Interrupted { .. }
             | Self::Program { .. }
@@ -384,7 +393,12 @@ fn status_outcome(status: &Status) -> Outcome {
 }
 
 fn describe_status(status: &Status) -> String {
-    match (innermost(status), status.message()) {
+    // A service uses etcd's words for the errors that this program has to recognize.
+    let message = match Server::of(status.metadata()) {
+        Server::Store => status.message(),
+        Server::Service => status.message().trim_start_matches("etcdserver: "),
+    };
+    match (innermost(status), message) {
         (Some(cause), _) => format!("connection lost: {cause}"),
         (None, "") => format!("{:?}", status.code()),
         (None, text) => format!("{text} ({:?})", status.code()),

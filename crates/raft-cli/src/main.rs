@@ -18,6 +18,7 @@ mod error;
 mod input;
 mod output;
 mod range;
+mod server;
 mod switches;
 mod system;
 
@@ -79,6 +80,7 @@ async fn run(mut cli: Cli) -> Result<Report, CliError> {
         Command::MoveLeader(args) => leader::move_leader(&client, format, args).await,
         Command::Endpoint(args) => commands::endpoint::run(&client, format, &args).await,
         Command::Status(args) => commands::status::run(&client, format, &args).await,
+        Command::Console(args) => commands::console::run(&client, &args).await,
         Command::Usage(args) => usage::usage(&client, format, args).await,
         Command::Top(args) => usage::top(&client, format, &args).await,
         Command::Alarm(command) => maintenance::alarm(&client, format, &command).await,

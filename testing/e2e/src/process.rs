@@ -59,7 +59,7 @@ impl Log {
     }
 
     /// Returns a callback that appends each output line of a process to this log.
-    pub(crate) fn collector(&self) -> impl FnMut(&str) + Send + use<> {
+    pub fn collector(&self) -> impl FnMut(&str) + Send + use<> {
         let log = self.0.clone();
         move |line| {
             log.send_modify(|lines| {

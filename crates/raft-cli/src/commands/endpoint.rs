@@ -6,18 +6,21 @@ use clap::{Args, Subcommand};
 use raft_api::bytes::Bytes;
 use raft_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_api::etcdserverpb::{
-    AlarmMember, AlarmRequest, HashKvRequest, MemberListResponse, RangeRequest, StatusRequest,
-    StatusResponse,
+    AlarmMember, AlarmRequest, HashKvRequest, RangeRequest, StatusRequest, StatusResponse,
 };
+use raft_api::health::HealthCheckRequest;
 use tonic::{Code, Response, Status};
 
 use crate::client::{Client, Connection, EndpointResult};
 use crate::commands::kv::Consistency;
-use crate::commands::member;
+use crate::commands::member::{self, Listing};
 use crate::endpoint::Endpoint;
 use crate::error::CliError;
-use crate::output::responses::{EndpointStatus, Hashes, Health, Healths, Statuses, alarm_name};
+use crate::output::responses::{
+    EndpointStatus, ForService, Hashes, Health, Healths, Statuses, alarm_name,
+};
 use crate::output::{Format, Report, WriteOut, eprint_line};
+use crate::server::Server;
 
 /// Show the status and health of endpoints.
 #[derive(Args, Debug)]
@@ -84,13 +87,22 @@ pub(crate) async fn run(
 /// Runs `endpoint status`.
 async fn status(client: &Client, format: Format, args: &StatusArgs) -> Result<Report, CliError> {
     let (responses, problems) = request_statuses(client, args).await?;
+    let server = common_server(&responses);
     let statuses = responses.into_iter().map(|(endpoint, response)| EndpointStatus {
         endpoint,
         status: response.into_inner(),
         identity: None,
         warnings: Vec::new(),
     });
-    Ok(Report::with_problems(&Statuses(statuses.collect()), format, problems))
+    let statuses = Statuses(statuses.collect());
+    Ok(Report::with_problems(&ForService::statuses(&statuses, server), format, problems))
+}
+
+/// The columns of a service are shown only if all of the responses came from one.
+pub(crate) fn common_server<T>(responses: &[(Endpoint, Response<T>)]) -> Server {
+    let mut servers = responses.iter().map(|(_, response)| Server::of(response.metadata()));
+    let is_service = !responses.is_empty() && servers.all(|server| server == Server::Service);
+    if is_service { Server::Service } else { Server::Store }
 }
 
 /// Returns the status of each endpoint that responds, and the problems with the others.
@@ -171,6 +183,10 @@ async fn request_health(to: Connection) -> Result<Vec<AlarmMember>, Status> {
     let read = to.clone_handle().kv().range(RangeRequest { key, ..RangeRequest::default() }).await;
     match read {
         Ok(_) => {}
+        // A service has no keys and no alarms, but its health check includes such a read.
+        Err(status) if Server::of(status.metadata()) == Server::Service => {
+            return to.health().check(HealthCheckRequest::default()).await.map(|_| Vec::new());
+        }
         Err(status) if status.code() == Code::PermissionDenied => {}
         Err(status) => return Err(status),
     }
@@ -222,16 +238,22 @@ pub(crate) async fn current_targets(
     Ok(targets_in(client, member::members(client, Consistency::Linearizable).await?))
 }
 
-fn targets_in(client: &Client, list: MemberListResponse) -> Targets {
+fn targets_in(client: &Client, Listing { server, list }: Listing) -> Targets {
     let (mut endpoints, mut problems) = (Vec::new(), Vec::new());
     for member in list.members {
+        let id = server.format_id(member.id);
         if member.client_urls.is_empty() {
-            problems.push(format!("member {:x} has no client address yet", member.id));
+            problems.push(match server {
+                Server::Store => format!("member {id} has no client address yet"),
+                Server::Service => {
+                    format!("member {id} is not running, or it has no administration port")
+                }
+            });
         }
         for url in member.client_urls {
             match url.parse::<Endpoint>() {
                 Ok(endpoint) => endpoints.push(endpoint),
-                Err(error) => problems.push(format!("member {:x} at {url}: {error}", member.id)),
+                Err(error) => problems.push(format!("member {id} at {url}: {error}")),
             }
         }
     }

@@ -1,7 +1,8 @@
 //! `transfer-leader` and `move-leader`: transfer leadership.
 //!
 //! Any member of raftd accepts `transfer-leader`. `move-leader` is etcd's command, which only the
-//! leader accepts, so raftctl looks for the leader among the endpoints.
+//! leader accepts, so raftctl looks for the leader among the endpoints. In a service, only the
+//! leader accepts either command, and raftctl can also take its address from the member list.
 
 use clap::Args;
 use raft_api::etcdserverpb::{MoveLeaderRequest, StatusRequest};
@@ -9,10 +10,12 @@ use raft_api::membership::TransferLeadershipRequest;
 use tonic::{Response, Status};
 
 use crate::client::{Client, Connection};
+use crate::commands::kv::Consistency;
 use crate::commands::member;
 use crate::error::CliError;
 use crate::output::responses::Moved;
 use crate::output::{Format, Report};
+use crate::server::Server;
 
 /// Transfer leadership to another member.
 #[derive(Args, Debug)]
@@ -42,16 +45,20 @@ pub(crate) async fn transfer(
     args: TransferArgs,
 ) -> Result<Report, CliError> {
     let target = match args.member {
-        Some(word) => member::find(client, &word).await?.id,
+        Some(word) => member::members(client, Consistency::Linearizable).await?.find(&word)?.id,
         None => 0,
     };
-    let from = client.read(request_leader).await?;
+    let (server, from) = client.read(request_leader).await?;
+    let client = match server {
+        Server::Store => client.clone(),
+        Server::Service => find_leader(client, server).await?.1,
+    };
     let request = TransferLeadershipRequest { target };
     let call = async |to: Connection| {
         to.membership().transfer_leadership(request).await.map(Response::into_inner)
     };
     let to = client.change(call).await?.leader;
-    Ok(Report::new(&Moved { from, to }, format))
+    Ok(Report::new(&Moved { server, from, to }, format))
 }
 
 /// Runs `move-leader`.
@@ -60,24 +67,41 @@ pub(crate) async fn move_leader(
     format: Format,
     args: MoveArgs,
 ) -> Result<Report, CliError> {
-    let target_id = member::find(client, &args.member).await?.id;
-    let mut leader = None;
-    for called in client.each(id_if_leader).await {
-        if let Ok(Some(id)) = called.result {
-            leader = Some((id, called.endpoint));
-        }
-    }
-    let Some((from, endpoint)) = leader else { return Err(CliError::NoLeaderAmongEndpoints) };
+    let listing = member::members(client, Consistency::Linearizable).await?;
+    let (server, target_id) = (listing.server, listing.find(&args.member)?.id);
+    let (from, leader) = find_leader(client, server).await?;
     let request = MoveLeaderRequest { target_id };
     let call = async |to: Connection| {
         to.maintenance().move_leader(request).await.map(Response::into_inner)
     };
-    client.with_endpoints(vec![endpoint]).change(call).await?;
-    Ok(Report::new(&Moved { from, to: target_id }, format))
+    leader.change(call).await?;
+    Ok(Report::new(&Moved { server, from, to: target_id }, format))
 }
 
-async fn request_leader(to: Connection) -> Result<u64, Status> {
-    Ok(to.maintenance().status(StatusRequest {}).await?.into_inner().leader)
+/// Returns the leader's ID, and a client that calls only the leader.
+async fn find_leader(client: &Client, server: Server) -> Result<(u64, Client), CliError> {
+    if let Some(leader) = leader_among_endpoints(client).await {
+        return Ok(leader);
+    }
+    if server == Server::Store {
+        return Err(CliError::NoLeaderAmongEndpoints);
+    }
+    let listing = member::members(client, Consistency::Linearizable).await?;
+    let (_, id) = client.read(request_leader).await?;
+    let leader = listing.list.members.iter().find(|member| member.id == id);
+    let endpoint = leader.and_then(|leader| leader.client_urls.first()?.parse().ok());
+    Ok((id, client.with_endpoints(vec![endpoint.ok_or(CliError::NoPortOfLeader)?])))
+}
+
+async fn leader_among_endpoints(client: &Client) -> Option<(u64, Client)> {
+    client.each(id_if_leader).await.into_iter().rev().find_map(|called| {
+        Some((called.result.ok()??, client.with_endpoints(vec![called.endpoint])))
+    })
+}
+
+async fn request_leader(to: Connection) -> Result<(Server, u64), Status> {
+    let response = to.maintenance().status(StatusRequest {}).await?;
+    Ok((Server::of(response.metadata()), response.into_inner().leader))
 }
 
 /// The id of the member if it leads.

@@ -1,7 +1,8 @@
 //! `member`: list and change the members.
 //!
 //! A member is named by its id or by its name. Commands that etcd also has use etcd's API, so they
-//! work with etcd; `show`, `demote`, `replace`, `readmit` and `retire` need raftd.
+//! work with etcd; `show`, `demote`, `replace`, `readmit` and `retire` need raftd. All but `retire`
+//! also work with a service, where the name of a new member is its ID.
 
 use std::io::{self, IsTerminal as _};
 
@@ -15,16 +16,17 @@ use raft_api::membership::{
     Add, Change, ChangeRequest, ChangeResponse, MemberState, Promotion, Readmit, ShowRequest,
     ShowResponse,
 };
-use raft_api::{AUTO_HEADER, RETIRE_HEADER, SERIALIZABLE_HEADER};
-use tonic::metadata::MetadataValue;
+use raft_api::{AUTO_HEADER, NEW_MEMBER_HEADER, RETIRE_HEADER, SERIALIZABLE_HEADER, START_HEADER};
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
 use crate::client::{Client, Connection};
 use crate::commands::kv::Consistency;
 use crate::endpoint::Endpoint;
 use crate::error::{CallError, CliError};
-use crate::output::responses::{Changed, ClusterState, Shown, Start};
+use crate::output::responses::{Changed, ClusterState, ForService, Shown, Start};
 use crate::output::{Format, Report, WriteOut};
+use crate::server::Server;
 
 /// The commands about members.
 #[derive(Debug, Subcommand)]
@@ -99,13 +101,15 @@ pub(crate) struct ShowArgs {
 
 /// The arguments of `member add`.
 #[derive(Args, Debug)]
-#[command(after_help = "Example:
-  raftctl member add n4 --peer-urls=http://10.0.0.4:2380")]
+#[command(after_help = "Examples:
+  raftctl member add n4 --peer-urls=http://10.0.0.4:2380
+  raftctl member add 4 --address=10.0.0.4:7001    # for a service")]
 pub(crate) struct AddArgs {
-    /// Name of the new member, which must match its --name flag
+    /// Name of the new member, which must match its --name flag. For a service, the new node's ID
     name: String,
-    /// Peer URLs of the new member, separated by commas
-    #[arg(long, value_name = "URL", value_delimiter = ',', required = true)]
+    /// Peer URLs of the new member, separated by commas. For a service, one host:port
+    #[arg(long, visible_alias = "address")]
+    #[arg(value_name = "URL", value_delimiter = ',', required = true)]
     peer_urls: Vec<String>,
     /// Keep the member as a learner until you run `member promote`
     #[arg(long)]
@@ -127,8 +131,9 @@ pub(crate) struct RemoveArgs {
 pub(crate) struct UpdateArgs {
     /// ID or name of the member
     member: String,
-    /// The member's new peer URLs, separated by commas
-    #[arg(long, value_name = "URL", value_delimiter = ',', required = true)]
+    /// The member's new peer URLs, separated by commas. For a service, one host:port
+    #[arg(long, visible_alias = "address")]
+    #[arg(value_name = "URL", value_delimiter = ',', required = true)]
     peer_urls: Vec<String>,
 }
 
@@ -151,16 +156,19 @@ pub(crate) struct DemoteArgs {
 
 /// The arguments of `member replace`.
 #[derive(Args, Debug)]
-#[command(after_help = "Example:
-  raftctl member replace n3 --name=n4 --peer-urls=http://10.0.0.4:2380")]
+#[command(after_help = "Examples:
+  raftctl member replace n3 --name=n4 --peer-urls=http://10.0.0.4:2380
+  raftctl member replace 3 --id=4 --address=10.0.0.4:7001    # for a service")]
 pub(crate) struct ReplaceArgs {
     /// ID or name of the member to replace
     old: String,
-    /// Peer URLs of the new member, separated by commas
-    #[arg(long, value_name = "URL", value_delimiter = ',', required = true)]
+    /// Peer URLs of the new member, separated by commas. For a service, one host:port
+    #[arg(long, visible_alias = "address")]
+    #[arg(value_name = "URL", value_delimiter = ',', required = true)]
     peer_urls: Vec<String>,
-    /// Name of the new member, which must match its --name flag. Defaults to the old member's name
-    #[arg(long)]
+    /// Name of the new member, which must match its --name flag. Defaults to the old member's name.
+    /// For a service, the new node's ID, which is required
+    #[arg(long, visible_alias = "id")]
     name: Option<String>,
 }
 
@@ -205,11 +213,45 @@ pub(crate) async fn run(
     }
 }
 
+/// The members, and the kind of server that listed them.
+#[derive(Debug)]
+pub(crate) struct Listing {
+    pub(crate) server: Server,
+    pub(crate) list: MemberListResponse,
+}
+
+impl Listing {
+    /// Finds a member by its ID or by its name.
+    pub(crate) fn find(&self, word: &str) -> Result<&Member, CliError> {
+        let (listed, id) = (&self.list.members, self.server.parse_id(word));
+        if let Some(member) = listed.iter().find(|member| Some(member.id) == id) {
+            return Ok(member);
+        }
+        let mut named: Vec<&Member> = listed.iter().filter(|member| member.name == word).collect();
+        let describe = |member: &Member| match self.server {
+            Server::Store => format!("{:x} {}", member.id, member.name).trim().to_owned(),
+            Server::Service => member.id.to_string(),
+        };
+        match (named.pop(), named.is_empty()) {
+            (Some(member), true) => Ok(member),
+            (found, _) => Err(CliError::Member {
+                word: word.to_owned(),
+                is_ambiguous: found.is_some(),
+                listed: listed.iter().map(describe).collect(),
+            }),
+        }
+    }
+
+    fn report(&self, format: Format) -> Report {
+        Report::new(&ForService::members(&self.list, self.server), format)
+    }
+}
+
 /// Asks for the members.
 pub(crate) async fn members(
     client: &Client,
     consistency: Consistency,
-) -> Result<MemberListResponse, CallError> {
+) -> Result<Listing, CallError> {
     client.read(async |to| request_members(to, consistency).await).await
 }
 
@@ -217,38 +259,21 @@ pub(crate) async fn members(
 pub(crate) async fn local_members(
     client: &Client,
     error: &CallError,
-) -> Option<(Endpoint, MemberListResponse)> {
+) -> Option<(Endpoint, Listing)> {
     let call = async |to| request_members(to, Consistency::Serializable).await;
     client.with_endpoints(error.stalled_endpoints()).read_from(call).await.ok()
 }
 
-async fn request_members(
-    to: Connection,
-    consistency: Consistency,
-) -> Result<MemberListResponse, Status> {
+async fn request_members(to: Connection, consistency: Consistency) -> Result<Listing, Status> {
     let request = MemberListRequest { linearizable: consistency == Consistency::Linearizable };
-    to.cluster().member_list(request).await.map(Response::into_inner)
+    let response = to.cluster().member_list(request).await?;
+    Ok(Listing { server: Server::of(response.metadata()), list: response.into_inner() })
 }
 
-/// Finds a member by its id in hexadecimal or by its name.
-pub(crate) async fn find(client: &Client, word: &str) -> Result<Member, CliError> {
-    let listed = members(client, Consistency::Linearizable).await?.members;
-    let id = u64::from_str_radix(word, 16).ok();
-    if let Some(member) = listed.iter().find(|member| Some(member.id) == id) {
-        return Ok(member.clone());
-    }
-    let mut named: Vec<&Member> = listed.iter().filter(|member| member.name == word).collect();
-    match (named.pop(), named.is_empty()) {
-        (Some(member), true) => Ok(member.clone()),
-        (found, _) => Err(CliError::Member {
-            word: word.to_owned(),
-            is_ambiguous: found.is_some(),
-            listed: listed
-                .iter()
-                .map(|member| format!("{:x} {}", member.id, member.name).trim().to_owned())
-                .collect(),
-        }),
-    }
+/// Finds a member in the current list, by its ID or by its name.
+async fn find(client: &Client, word: &str) -> Result<(Server, Member), CliError> {
+    let listing = members(client, Consistency::Linearizable).await?;
+    Ok((listing.server, listing.find(word)?.clone()))
 }
 
 async fn list(
@@ -257,7 +282,7 @@ async fn list(
     consistency: Consistency,
 ) -> Result<Report, CliError> {
     match members(client, consistency).await {
-        Ok(list) => Ok(Report::new(&list, format)),
+        Ok(listing) => Ok(listing.report(format)),
         Err(error) if consistency == Consistency::Serializable => Err(error.into()),
         Err(error) => fail_with_local_list(client, format, error).await,
     }
@@ -289,7 +314,8 @@ async fn request_membership(to: Connection, consistency: Consistency) -> Result<
     if consistency == Consistency::Serializable {
         request.metadata_mut().insert(SERIALIZABLE_HEADER, MetadataValue::from_static("true"));
     }
-    Ok(Shown(to.membership().show(request).await?.into_inner()))
+    let (metadata, shown, _) = to.membership().show(request).await?.into_parts();
+    Ok(Shown(shown, Server::of(&metadata)))
 }
 
 /// A person gets a header line. A script doesn't, because it takes every line for a member.
@@ -306,10 +332,10 @@ async fn fail_with_local_list(
     format: Format,
     error: CallError,
 ) -> Result<Report, CliError> {
-    let Some((endpoint, list)) = local_members(client, &error).await else {
+    let Some((endpoint, listing)) = local_members(client, &error).await else {
         return Err(error.into());
     };
-    Ok(failure_with_view(&error, &endpoint, &Report::new(&list, for_people(format))))
+    Ok(failure_with_view(&error, &endpoint, &listing.report(for_people(format))))
 }
 
 /// Reports a failed read along with one member's own view. The view goes to standard error, because
@@ -328,24 +354,46 @@ fn for_people(format: Format) -> Format {
     if format.write_out == WriteOut::Protobuf { WriteOut::Simple.into() } else { format }
 }
 
-/// The state to start a new member with, judging by the response to the change that added it.
-fn cluster_state<T>(response: &Response<T>) -> ClusterState {
-    if response.metadata().contains_key(AUTO_HEADER) {
-        ClusterState::Auto
-    } else {
-        ClusterState::Existing
+/// Returns the settings for a new member, given the metadata of the response that added it. A
+/// service sends them, because only the service knows what its settings are called.
+fn start_settings(metadata: &MetadataMap, for_store: impl FnOnce(ClusterState) -> Start) -> Start {
+    match Server::of(metadata) {
+        Server::Store if metadata.contains_key(AUTO_HEADER) => for_store(ClusterState::Auto),
+        Server::Store => for_store(ClusterState::Existing),
+        Server::Service => {
+            let values = metadata.get_all_bin(START_HEADER);
+            let variables = values.iter().filter_map(|setting| {
+                let setting = setting.to_bytes().ok()?;
+                let (name, value) = str::from_utf8(&setting).ok()?.split_once('=')?;
+                // Scripts run these lines in a shell, and only the value is quoted.
+                let is_plain =
+                    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+                is_plain.then(|| (name.to_owned(), value.to_owned()))
+            });
+            Start { variables: variables.collect() }
+        }
     }
+}
+
+/// Adds the name of a new member to a request. A service takes the new node's ID from it.
+fn naming<T>(message: T, name: &str) -> Request<T> {
+    let mut request = Request::new(message);
+    request
+        .metadata_mut()
+        .insert_bin(NEW_MEMBER_HEADER, MetadataValue::from_bytes(name.as_bytes()));
+    request
 }
 
 async fn add(client: &Client, format: Format, args: AddArgs) -> Result<Report, CliError> {
     let AddArgs { name, peer_urls, learner: is_learner } = args;
     let request = MemberAddRequest { peer_urls, is_learner };
-    let call = async |to: Connection| to.cluster().member_add(request.clone()).await;
-    let response = client.change(call).await?;
-    let (state, answer) = (cluster_state(&response), response.into_inner());
+    let call = async |to: Connection| to.cluster().member_add(naming(request.clone(), &name)).await;
+    let (metadata, answer, _) = client.change(call).await?.into_parts();
     let member = answer.member.unwrap_or_default();
-    let start = Start::new(&name, &member, &answer.members, None, state);
+    let for_store = |state| Start::new(&name, &member, &answer.members, None, state);
+    let start = start_settings(&metadata, for_store);
     let changed = Changed {
+        server: Server::of(&metadata),
         id: member.id,
         what: if is_learner { "added as learner to" } else { "added to" },
         header: answer.header,
@@ -356,7 +404,7 @@ async fn add(client: &Client, format: Format, args: AddArgs) -> Result<Report, C
 }
 
 async fn remove(client: &Client, format: Format, args: RemoveArgs) -> Result<Report, CliError> {
-    let id = find(client, &args.member).await?.id;
+    let (server, Member { id, .. }) = find(client, &args.member).await?;
     if args.availability_at_risk {
         return change_and_report(client, format, Kind::Remove(id), id, "removed from", true).await;
     }
@@ -365,38 +413,41 @@ async fn remove(client: &Client, format: Format, args: RemoveArgs) -> Result<Rep
         async |to: Connection| to.cluster().member_remove(request).await.map(Response::into_inner);
     let answer = client.change(call).await?;
     let (header, members) = (answer.header, answer.members);
-    Ok(Report::new(&Changed { id, what: "removed from", header, members, start: None }, format))
+    let changed = Changed { server, id, what: "removed from", header, members, start: None };
+    Ok(Report::new(&changed, format))
 }
 
 async fn update(client: &Client, format: Format, args: UpdateArgs) -> Result<Report, CliError> {
-    let id = find(client, &args.member).await?.id;
+    let (server, Member { id, .. }) = find(client, &args.member).await?;
     let request = MemberUpdateRequest { id, peer_urls: args.peer_urls };
     let call = async |to: Connection| {
         to.cluster().member_update(request.clone()).await.map(Response::into_inner)
     };
     let answer = client.change(call).await?;
     let (header, members) = (answer.header, answer.members);
-    Ok(Report::new(&Changed { id, what: "updated in", header, members, start: None }, format))
+    let changed = Changed { server, id, what: "updated in", header, members, start: None };
+    Ok(Report::new(&changed, format))
 }
 
 async fn promote(client: &Client, format: Format, args: PromoteArgs) -> Result<Report, CliError> {
-    let id = find(client, &args.member).await?.id;
+    let (server, Member { id, .. }) = find(client, &args.member).await?;
     let request = MemberPromoteRequest { id };
     let call =
         async |to: Connection| to.cluster().member_promote(request).await.map(Response::into_inner);
     let answer = client.change(call).await?;
     let (header, members) = (answer.header, answer.members);
-    Ok(Report::new(&Changed { id, what: "promoted in", header, members, start: None }, format))
+    let changed = Changed { server, id, what: "promoted in", header, members, start: None };
+    Ok(Report::new(&changed, format))
 }
 
 async fn demote(client: &Client, format: Format, args: DemoteArgs) -> Result<Report, CliError> {
-    let id = find(client, &args.member).await?.id;
+    let (_, Member { id, .. }) = find(client, &args.member).await?;
     change_and_report(client, format, Kind::Demote(id), id, "demoted in", args.availability_at_risk)
         .await
 }
 
 async fn readmit(client: &Client, format: Format, args: ReadmitArgs) -> Result<Report, CliError> {
-    let id = find(client, &args.member).await?.id;
+    let (_, Member { id, .. }) = find(client, &args.member).await?;
     let readmit = Readmit { id, incarnation: args.incarnation.unwrap_or_default() };
     change_and_report(client, format, Kind::Readmit(readmit), id, "readmitted to", false).await
 }
@@ -404,7 +455,7 @@ async fn readmit(client: &Client, format: Format, args: ReadmitArgs) -> Result<R
 async fn retire(client: &Client, format: Format, args: RetireArgs) -> Result<Report, CliError> {
     let mut ids = Vec::new();
     for word in &args.members {
-        ids.push(find(client, word).await?.id);
+        ids.push(find(client, word).await?.1.id);
     }
     let changes = ids.iter().map(|id| Change { kind: Some(Kind::Remove(*id)) }).collect();
     let request = ChangeRequest { changes, availability_at_risk: false };
@@ -417,25 +468,33 @@ async fn retire(client: &Client, format: Format, args: RetireArgs) -> Result<Rep
     let mut report = Report::default();
     for id in ids {
         let (what, members) = ("retired from", members.clone());
-        let one = Report::new(&Changed { id, what, header, members, start: None }, format);
+        let server = Server::Store;
+        let one = Report::new(&Changed { server, id, what, header, members, start: None }, format);
         report = Report { output: [report.output, one.output].concat(), ..one };
     }
     Ok(report)
 }
 
 async fn replace(client: &Client, format: Format, args: ReplaceArgs) -> Result<Report, CliError> {
-    let old = find(client, &args.old).await?;
+    let (server, old) = find(client, &args.old).await?;
+    if server == Server::Service && args.name.is_none() {
+        let remedy = "the new node needs an ID that no node has had; pass it with --id";
+        return Err(CliError::Usage(remedy.to_owned()));
+    }
+    let name = args.name.unwrap_or_else(|| old.name.clone());
     let add =
         Add { peer_urls: args.peer_urls, promotion: Promotion::Automatic.into(), replaces: old.id };
-    let response = change(client, Kind::Add(add), false).await?;
-    let (state, answer) = (cluster_state(&response), response.into_inner());
+    let changes = vec![Change { kind: Some(Kind::Add(add)) }];
+    let request = ChangeRequest { changes, availability_at_risk: false };
+    let call = async |to: Connection| to.membership().change(naming(request.clone(), &name)).await;
+    let (metadata, answer, _) = client.change(call).await?.into_parts();
     let id = answer.added.first().copied().unwrap_or_default();
     let (header, members) = listed(answer);
     let member = members.iter().find(|member| member.id == id).cloned().unwrap_or_default();
-    let name = args.name.unwrap_or_else(|| old.name.clone());
-    let start = Some(Start::new(&name, &member, &members, Some(old.id), state));
+    let for_store = |state| Start::new(&name, &member, &members, Some(old.id), state);
+    let start = Some(start_settings(&metadata, for_store));
     let what = "added as a replacement to";
-    Ok(Report::new(&Changed { id, what, header, members, start }, format))
+    Ok(Report::new(&Changed { server, id, what, header, members, start }, format))
 }
 
 /// Makes a change that etcd does not have, through raftd's own service.
@@ -447,19 +506,13 @@ async fn change_and_report(
     what: &'static str,
     availability_at_risk: bool,
 ) -> Result<Report, CliError> {
-    let (header, members) = listed(change(client, kind, availability_at_risk).await?.into_inner());
-    Ok(Report::new(&Changed { id, what, header, members, start: None }, format))
-}
-
-async fn change(
-    client: &Client,
-    kind: Kind,
-    availability_at_risk: bool,
-) -> Result<Response<ChangeResponse>, CliError> {
     let request =
         ChangeRequest { changes: vec![Change { kind: Some(kind) }], availability_at_risk };
     let call = async |to: Connection| to.membership().change(request.clone()).await;
-    Ok(client.change(call).await?)
+    let response = client.change(call).await?;
+    let server = Server::of(response.metadata());
+    let (header, members) = listed(response.into_inner());
+    Ok(Report::new(&Changed { server, id, what, header, members, start: None }, format))
 }
 
 /// Converts an answer of raftd's own service to etcd's types, so that all commands print alike.

@@ -16,6 +16,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
+use raft_api::WITHOUT_QUORUM_HEADER;
 use raft_api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use raft_etcd::DatabaseError;
 use tokio::time::{Instant, timeout};
@@ -72,7 +73,7 @@ pub(crate) struct SaveArgs {
     /// Snapshot file to create
     file: PathBuf,
     /// File format. Both raftd and etcdutl can read etcd's format, but only raftd can read raftd's
-    /// format
+    /// format. A service always sends its own format
     #[arg(long, value_enum, default_value_t = BackupFormat::Etcd)]
     format: BackupFormat,
 }
@@ -95,9 +96,6 @@ impl BackupFormat {
 
 /// The metadata that asks a server for a format.
 const FORMAT_HEADER: &str = "raftd-backup-format";
-
-/// The metadata of a backup that no quorum has confirmed.
-const WITHOUT_QUORUM_HEADER: &str = "raftd-backup-without-quorum";
 
 /// The arguments of `snapshot verify`.
 #[derive(Args, Debug)]
@@ -258,7 +256,9 @@ impl Progress {
         let all = received.saturating_add(remaining);
         let percent = (u128::from(received) * 100).checked_div(all.into()).unwrap_or(100);
         let size = |bytes: u64| human_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
-        let text = format!("\r{} of {}, {percent}%\x1b[K", size(received), size(all));
+        // A service doesn't know the size of its backup in advance.
+        let share = (remaining > 0).then(|| format!(" of {}, {percent}%", size(all)));
+        let text = format!("\r{}{}\x1b[K", size(received), share.unwrap_or_default());
         // A closed standard error is not a failure.
         let _ = io::stderr().lock().write_all(text.as_bytes());
     }

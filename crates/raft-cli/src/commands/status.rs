@@ -14,10 +14,10 @@ use tokio::time::timeout;
 use tonic::{Response, Status};
 
 use crate::client::{Client, Connection};
-use crate::commands::endpoint::{StatusArgs, request_statuses};
+use crate::commands::endpoint::{StatusArgs, common_server, request_statuses};
 use crate::error::CliError;
 use crate::output::quote::escaped;
-use crate::output::responses::{EndpointStatus, Identity, Statuses};
+use crate::output::responses::{EndpointStatus, ForService, Identity, Statuses};
 use crate::output::{Format, Report, eprint_line};
 
 /// The time limit for each extra request. The status is more urgent than these details.
@@ -30,6 +30,7 @@ pub(crate) async fn run(
     args: &StatusArgs,
 ) -> Result<Report, CliError> {
     let (responses, problems) = request_statuses(client, args).await?;
+    let server = common_server(&responses);
     let unidentified = responses.iter().filter(|(_, response)| identity_in(response).is_none());
     let unidentified = unidentified.map(|(endpoint, _)| endpoint.clone()).collect();
     let mut looked_up = client.with_endpoints(unidentified).each(look_up).await.into_iter();
@@ -45,7 +46,7 @@ pub(crate) async fn run(
     for warning in warnings {
         eprint_line(format_args!("warning: {}", escaped(warning.as_bytes())));
     }
-    Ok(Report::with_problems(&statuses, format, problems))
+    Ok(Report::with_problems(&ForService::statuses(&statuses, server), format, problems))
 }
 
 fn warnings_in(response: &Response<StatusResponse>) -> Vec<String> {

@@ -31,10 +31,10 @@ impl Queries for Counter {
 }
 
 /// A CA, and the file of its certificate.
-struct Authority(Issuer<'static, KeyPair>, PathBuf);
+pub(crate) struct Authority(Issuer<'static, KeyPair>, PathBuf);
 
 impl Authority {
-    fn new(dir: &Path, name: &str, parent: Option<&Self>) -> Self {
+    pub(crate) fn new(dir: &Path, name: &str, parent: Option<&Self>) -> Self {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
@@ -45,7 +45,7 @@ impl Authority {
     }
 
     /// The settings of a holder with this name, which trusts a CA.
-    fn tls(&self, name: &str, trusted: &Self) -> Tls {
+    pub(crate) fn tls(&self, name: &str, trusted: &Self) -> Tls {
         let mut params = CertificateParams::new(["127.0.0.1".into(), name.into()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         let [certificate, key] =

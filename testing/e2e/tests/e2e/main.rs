@@ -58,6 +58,7 @@ mod removal;
 mod replacing;
 mod self_operation;
 mod service;
+mod service_admin;
 mod stop;
 mod system_calls;
 #[path = "../../../../crates/raft-core/tests/support/thorough.rs"]

@@ -5,13 +5,16 @@ use raft_api::membership::{MemberState, Promotion, ShowResponse};
 use raft_api::prost::Message as _;
 use serde_json::Value;
 
+use super::ForService;
 use crate::output::json::{self, Object};
 use crate::output::quote::{escaped, variable_value};
 use crate::output::{Fields, Lines, Printable, Table, line, text};
+use crate::server::Server;
 
 /// A membership that was changed.
 #[derive(Debug)]
 pub(crate) struct Changed {
+    pub(crate) server: Server,
     /// The member that was changed.
     pub(crate) id: u64,
     /// The words between the member and "cluster" in the message, such as "added to".
@@ -26,10 +29,8 @@ pub(crate) struct Changed {
 /// What a new member has to be started with.
 #[derive(Debug)]
 pub(crate) struct Start {
-    name: String,
-    initial_cluster: String,
-    peer_urls: String,
-    state: ClusterState,
+    /// The names and values of its environment variables.
+    pub(crate) variables: Vec<(String, String)>,
 }
 
 /// The `--initial-cluster-state` of a new member.
@@ -58,25 +59,17 @@ impl Start {
         });
         // A member without a known name cannot be listed; the new member does not need it.
         let entries = entries.filter(|entry| !entry.starts_with('='));
-        Self {
-            name: name.to_owned(),
-            initial_cluster: entries.collect::<Vec<_>>().join(","),
-            peer_urls: new.peer_urls.join(","),
-            state,
-        }
-    }
-
-    fn variables(&self) -> [(&'static str, &str); 4] {
-        let state = match self.state {
+        let state = match state {
             ClusterState::Existing => "existing",
             ClusterState::Auto => "auto",
         };
-        [
-            ("ETCD_NAME", &self.name),
-            ("ETCD_INITIAL_CLUSTER", &self.initial_cluster),
-            ("ETCD_INITIAL_ADVERTISE_PEER_URLS", &self.peer_urls),
-            ("ETCD_INITIAL_CLUSTER_STATE", state),
-        ]
+        let variables = [
+            ("ETCD_NAME", name.to_owned()),
+            ("ETCD_INITIAL_CLUSTER", entries.collect::<Vec<_>>().join(",")),
+            ("ETCD_INITIAL_ADVERTISE_PEER_URLS", new.peer_urls.join(",")),
+            ("ETCD_INITIAL_CLUSTER_STATE", state.to_owned()),
+        ];
+        Self { variables: variables.map(|(name, value)| (name.to_owned(), value)).into() }
     }
 }
 
@@ -89,10 +82,14 @@ impl Changed {
 impl Printable for Changed {
     fn simple(&self, out: &mut Lines) {
         let cluster = self.header.map_or(0, |header| header.cluster_id);
-        line(out, format!("Member {:16x} {} cluster {cluster:16x}", self.id, self.what));
-        if let Some(start) = &self.start {
+        let (id, what) = (self.id, self.what);
+        match self.server {
+            Server::Store => line(out, format!("Member {id:16x} {what} cluster {cluster:16x}")),
+            Server::Service => line(out, format!("Member {id} {what} the group")),
+        }
+        if let Some(start) = self.start.as_ref().filter(|start| !start.variables.is_empty()) {
             line(out, "");
-            for (name, value) in start.variables() {
+            for (name, value) in &start.variables {
                 line(out, format!("{name}={}", variable_value(value)));
             }
         }
@@ -113,17 +110,17 @@ impl Printable for Changed {
 
     fn fields(&self, out: &mut Fields) {
         self.list().fields(out);
-        for (name, value) in self.start.iter().flat_map(Start::variables) {
+        for (name, value) in self.start.iter().flat_map(|start| &start.variables) {
             out.text(name, value);
         }
     }
 
     fn tables(&self) -> Vec<Table> {
-        let mut tables = self.list().tables();
+        let mut tables = ForService::members(&self.list(), self.server).tables();
         if let Some(start) = &self.start {
             let mut table = Table::new(&[text("START WITH"), text("VALUE")]);
-            for (name, value) in start.variables() {
-                table.row(vec![name.to_owned(), escaped(value.as_bytes())]);
+            for (name, value) in &start.variables {
+                table.row(vec![name.clone(), escaped(value.as_bytes())]);
             }
             tables.push(table);
         }
@@ -133,7 +130,7 @@ impl Printable for Changed {
 
 /// The membership as raftd's log has it.
 #[derive(Debug)]
-pub(crate) struct Shown(pub(crate) ShowResponse);
+pub(crate) struct Shown(pub(crate) ShowResponse, pub(crate) Server);
 
 impl Shown {
     /// The titles of the columns.
@@ -143,11 +140,11 @@ impl Shown {
     fn rows(&self) -> Vec<Vec<String>> {
         let row = |member: &MemberState| {
             vec![
-                format!("{:x}", member.id),
+                self.1.format_id(member.id),
                 member.name.clone(),
                 role(member).to_owned(),
                 (self.0.leader == member.id).to_string(),
-                plan(member),
+                plan(member, self.1),
                 member.incarnation.clone(),
                 member.peer_urls.join(","),
             ]
@@ -165,12 +162,12 @@ fn role(member: &MemberState) -> &'static str {
 }
 
 /// Describes when a learner becomes a voter; empty for a voter.
-fn plan(member: &MemberState) -> String {
+fn plan(member: &MemberState, server: Server) -> String {
     match (member.is_voter || member.is_outgoing, member.replaces, member.promotion()) {
         (true, _, _) => String::new(),
         (false, 0, Promotion::Automatic) => "votes when caught up".to_owned(),
         (false, 0, Promotion::Manual) => "votes when promoted".to_owned(),
-        (false, old, _) => format!("replaces {old:x} when caught up"),
+        (false, old, _) => format!("replaces {} when caught up", server.format_id(old)),
     }
 }
 
@@ -185,7 +182,7 @@ impl Printable for Shown {
                 .with("ID", member.id)
                 .with("name", member.name.as_str())
                 .with_always("role", role(member))
-                .with("plan", plan(member))
+                .with("plan", plan(member, self.1))
                 .with("replaces", member.replaces)
                 .with("incarnation", member.incarnation.as_str())
                 .with("peerURLs", member.peer_urls.clone())
@@ -217,7 +214,7 @@ impl Printable for Shown {
             out.id("ID", member.id);
             out.text("Name", &member.name);
             out.text("Role", role(member));
-            out.text("Plan", plan(member));
+            out.text("Plan", plan(member, self.1));
             out.text("Incarnation", &member.incarnation);
             member.peer_urls.iter().for_each(|url| out.text("PeerURL", url));
             out.gap();
@@ -236,14 +233,15 @@ impl Printable for Shown {
 /// Leadership that was handed over.
 #[derive(Debug)]
 pub(crate) struct Moved {
+    pub(crate) server: Server,
     pub(crate) from: u64,
     pub(crate) to: u64,
 }
 
 impl Printable for Moved {
     fn simple(&self, out: &mut Lines) {
-        let Self { from, to } = self;
-        line(out, format!("Leadership transferred from {from:x} to {to:x}"));
+        let [from, to] = [self.from, self.to].map(|id| self.server.format_id(id));
+        line(out, format!("Leadership transferred from {from} to {to}"));
     }
 
     fn json(&self) -> Value {
@@ -256,7 +254,7 @@ impl Printable for Moved {
     }
 
     fn tables(&self) -> Vec<Table> {
-        let cells = vec![format!("{:x}", self.from), format!("{:x}", self.to)];
+        let cells = vec![self.server.format_id(self.from), self.server.format_id(self.to)];
         vec![Table::new(&[text("FROM"), text("TO")]).with_row(cells)]
     }
 }
@@ -283,7 +281,8 @@ mod tests {
         let members = vec![member(1, "n1"), member(2, ""), member(0xabc, "")];
         let header = ResponseHeader { cluster_id: 0xc1, ..ResponseHeader::default() };
         let start = Some(Start::new("n3", &members[2], &members, Some(1), ClusterState::Existing));
-        Changed { id: 0xabc, what: "added to", header: Some(header), members, start }
+        let (server, header) = (Server::Store, Some(header));
+        Changed { server, id: 0xabc, what: "added to", header, members, start }
     }
 
     /// The output of etcdctl, for scripts that read it; a member that leaves and one without a name
@@ -310,9 +309,18 @@ mod tests {
     /// Leadership is printed as etcd's command line prints it.
     #[test]
     fn a_transfer_names_both() {
-        let moved = Moved { from: 0x1f, to: 0x2e };
+        let moved = Moved { server: Server::Store, from: 0x1f, to: 0x2e };
         check(&moved, WriteOut::Simple, "Leadership transferred from 1f to 2e\n");
         check(&moved, WriteOut::Json, "{\"from\":31,\"to\":46}\n");
+    }
+
+    #[test]
+    fn the_ids_of_a_service_are_decimal() {
+        let moved = Moved { server: Server::Service, from: 10, to: 16 };
+        check(&moved, WriteOut::Simple, "Leadership transferred from 10 to 16\n");
+        let start = Some(Start { variables: vec![("STOCK_ID".to_owned(), "12".to_owned())] });
+        let changed = Changed { server: Server::Service, id: 12, start, ..added() };
+        check(&changed, WriteOut::Simple, "Member 12 added to the group\n\nSTOCK_ID=\"12\"\n");
     }
 
     /// The plan of a learner is printed in words.
@@ -322,7 +330,10 @@ mod tests {
         let learner = MemberState { id: 2, ..MemberState::default() };
         let manual = MemberState { promotion: Promotion::Manual.into(), ..learner.clone() };
         let heir = MemberState { replaces: 0xf, ..learner.clone() };
-        let plans: Vec<String> = [voter, learner, manual, heir].iter().map(plan).collect();
+        let plans: Vec<String> = [voter, learner, manual, heir]
+            .iter()
+            .map(|member| plan(member, Server::Store))
+            .collect();
         let expected =
             ["", "votes when caught up", "votes when promoted", "replaces f when caught up"];
         assert_eq!(plans, expected);
