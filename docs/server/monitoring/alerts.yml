@@ -290,6 +290,15 @@ groups:
           summary: "snapshots are failing on {{ $labels.instance }}"
           description: "Without snapshots, the Raft log grows until the disk is full. Check the member's log for the reason. See docs/reference/alerts.md#raftsnapshotsfail"
 
+      - alert: RaftHealthCondition
+        expr: raft_trouble{kind!~"waiting_for_founders|not_admitted|behind|cannot_catch_up|majority_empty|two_histories|other_cluster|set_back|lost_writes|other_state|unreadable_snapshot|state_machine_hangs"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reports the health condition {{ $labels.kind }}"
+          description: "No other alert covers this condition. Check the member's log for the cause and the remedy. See docs/reference/alerts.md#rafthealthcondition"
+
       - alert: RaftdValuesDamaged
         expr: raftd_value_damaged > 0 or increase(raftd_value_repairs_total[1h]) > 0
         for: 1m

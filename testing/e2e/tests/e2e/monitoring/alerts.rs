@@ -315,6 +315,7 @@ const WARNINGS: &[(&str, Values, &str)] = &[
     (r#"raft_trouble{kind="set_back""#, ON, "RaftDiskWentBack"),
     (r#"raft_trouble{kind="cannot_catch_up""#, ON, "RaftMemberCannotCatchUp"),
     (r#"raft_trouble{kind="unreadable_snapshot""#, ON, "RaftSnapshotsFail"),
+    (r#"raft_trouble{kind="removed""#, ON, "RaftHealthCondition"),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -355,8 +356,7 @@ fn the_cases_cover_every_alert_and_every_health_condition() {
     let tested: BTreeSet<&str> = cases().map(|(_, _, alert)| *alert).collect();
     let alerts = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     assert_eq!(tested, alerts.collect());
-    // A removed member exits within seconds, and the cluster no longer needs it.
-    for kind in raft_runtime::Trouble::NAMES.iter().filter(|kind| **kind != "removed") {
+    for kind in raft_runtime::Trouble::NAMES {
         let series = format!(r#"raft_trouble{{kind="{kind}""#);
         assert!(cases().any(|(prefix, _, _)| *prefix == series), "no alert for {kind}");
     }
