@@ -1,6 +1,7 @@
 //! The API for a state with Rust types instead of bytes, and the check that the types of a program
 //! can read the data that it finds.
 
+mod blocking;
 pub(crate) mod compatibility;
 mod copier;
 pub(crate) mod database;

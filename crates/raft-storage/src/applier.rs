@@ -26,9 +26,9 @@ use bytes::Bytes;
 use raft_core::codec::{decode_membership, put_varint};
 use raft_core::{
     Applied, Apply, ApplyWhen, Awaited, BlobStore, Capture, Checksum, Entry, EntryId, Execution,
-    FatalError, Fingerprint, GroupId, Index, Payload, PayloadKind, Restore, SessionError,
-    SessionTable, SessionTag, SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotPart,
-    SnapshotSource, Splittable, StateMachine, Ticket,
+    FatalError, Fingerprint, GroupId, Index, PayloadKind, Restore, SessionError, SessionTable,
+    SessionTag, SnapshotCursor, SnapshotError, SnapshotMeta, SnapshotPart, SnapshotSource,
+    Splittable, StateMachine, Ticket,
 };
 
 pub use self::effects::{Effect, Effects, LogPosition, Placing};
@@ -436,14 +436,24 @@ impl Applier {
         std::mem::replace(&mut self.check, (index, None)).1
     }
 
-    /// Whether the state machine applies each of these entries quickly
-    /// ([`StateMachine::is_quick`]).
+    /// Whether applying these entries calls the state machine only for commands that it has
+    /// declared quick ([`StateMachine::is_quick`]).
     pub fn is_quick(&self, apply: &Apply) -> bool {
-        let is_quick = |payload: &Payload| {
-            payload.kind() != PayloadKind::Command
-                || !payload.is_split() && self.machine.is_quick(payload.bytes())
+        let is_quick = |entry: &Entry| {
+            let payload = &entry.payload;
+            let is_quick_entry = if payload.kind() == PayloadKind::Command {
+                !payload.is_split() && self.machine.is_quick(payload.bytes())
+            } else {
+                // A database commits its position even after an entry that isn't a command.
+                self.records.is_none()
+            };
+            // A fingerprint freezes the state, which may mean cloning it.
+            is_quick_entry && entry.id.index != self.check.0
         };
-        apply.entries().iter().all(|entry| is_quick(&entry.payload))
+        // The queries that wait for these entries run right after them.
+        let last = apply.entries().last().map_or(Index::ZERO, |entry| entry.id.index);
+        let mut reads = self.waiting.range(..=last).flat_map(|(_, reads)| reads);
+        apply.entries().iter().all(is_quick) && reads.all(|(_, query)| *query == Query::Barrier)
     }
 
     /// Applies committed entries, and returns the responses for the callers that were waiting for

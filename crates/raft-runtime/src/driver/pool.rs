@@ -5,6 +5,7 @@
 //!
 //! Tasks that this code spawns run on one more thread, where they cannot delay heartbeats.
 
+use std::cell::Cell;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -28,6 +29,16 @@ pub(crate) const STACK_BYTES: usize = 8 << 20;
 /// The pool grows when no job has ended for this long.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+thread_local! {
+    static IS_POOL_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this thread runs the jobs of a pool. Such a thread has a tokio runtime and may block.
+#[cfg(feature = "serde")]
+pub(crate) fn is_pool_thread() -> bool {
+    IS_POOL_THREAD.get()
+}
+
 #[derive(Clone)]
 pub(crate) struct Pool(Arc<Threads>);
 
@@ -49,6 +60,7 @@ impl Pool {
         let mut runtime = Builder::new_current_thread();
         runtime
             .thread_name("raft-apply")
+            .on_thread_start(|| IS_POOL_THREAD.set(true))
             .max_blocking_threads(THREADS_MAX)
             .thread_stack_size(STACK_BYTES);
         let runtime = Executor::own(runtime.build()?);

@@ -13,10 +13,12 @@ use raft_core::{
 use raft_storage::Applier;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
 
 use crate::error::WriteError;
 use crate::host::deletion::OwnData;
 use crate::lock::Mutex;
+use crate::typed::blocking::{allow_blocking, enter_runtime};
 use crate::typed::encoding::{Encoding, Format, warn_of_no_fingerprint};
 
 /// Replicated data that you keep in a database, such as SQLite, and the commands that change it.
@@ -37,6 +39,13 @@ use crate::typed::encoding::{Encoding, Format, warn_of_no_fingerprint};
 /// At startup, the records tell the node which log the data came from, which entries it includes,
 /// and which results were returned. If the database is older or newer than the log, or belongs to
 /// another group, the node notices. It never skips a command or serves a read from mismatched data.
+///
+/// # Blocking and async drivers
+///
+/// Every method may block, and so may the function that opens the database. None of them runs on a
+/// thread that sends heartbeats. To use an async driver, wait for its futures with
+/// `tokio::runtime::Handle::current().block_on(future)`, and create its connections in the function
+/// that opens the database.
 ///
 /// # Handling errors
 ///
@@ -128,12 +137,25 @@ pub(super) struct Slot<D> {
     user: Sender<()>,
 }
 
+impl<D> Drop for Slot<D> {
+    fn drop(&mut self) {
+        // The connections of an async driver may spawn tasks when they're dropped.
+        if let Some(database) = self.database.lock().take() {
+            let _entered = Handle::try_current().is_err().then(enter_runtime);
+            drop(database);
+        }
+    }
+}
+
 impl<D: Database> Slot<D> {
-    fn with<T>(&self, work: impl FnOnce(&mut D) -> Result<T, FatalError>) -> Result<T, FatalError> {
-        match &mut *self.database.lock() {
+    fn with<T: Send>(
+        &self,
+        work: impl FnOnce(&mut D) -> Result<T, FatalError> + Send,
+    ) -> Result<T, FatalError> {
+        allow_blocking(|| match &mut *self.database.lock() {
             Some(database) => work(database),
             closed => work(closed.insert((self.open)()?)),
-        }
+        })?
     }
 
     pub(super) fn view(&self) -> Result<(D::View, Sender<()>), FatalError> {
@@ -141,9 +163,9 @@ impl<D: Database> Slot<D> {
     }
 
     /// `None` if the database cannot split.
-    fn split<T>(
+    fn split<T: Send>(
         &self,
-        work: impl FnOnce(&mut dyn Splittable) -> Result<T, FatalError>,
+        work: impl FnOnce(&mut dyn Splittable) -> Result<T, FatalError> + Send,
     ) -> Result<Option<T>, FatalError> {
         self.with(|it| it.splittable().map(work).transpose())
     }
@@ -225,7 +247,8 @@ impl<D: Database> StateMachine for DatabaseStateMachine<D> {
         let (view, user) = self.0.view().inspect_err(warn_of_no_fingerprint).ok()?;
         Some(Box::new(move || {
             let _user = user;
-            D::fingerprint(view).inspect_err(warn_of_no_fingerprint).ok().flatten()
+            let hash = allow_blocking(|| D::fingerprint(view)).flatten();
+            hash.inspect_err(warn_of_no_fingerprint).ok().flatten()
         }))
     }
 
@@ -248,7 +271,8 @@ impl<D: Database> Durable for DatabaseStateMachine<D> {
     }
 
     fn delete(&mut self) -> Result<(), FatalError> {
-        self.0.database.lock().take().map_or_else(|| (self.0.open)(), Ok)?.delete()
+        let slot = &*self.0;
+        allow_blocking(|| slot.database.lock().take().map_or_else(|| (slot.open)(), Ok)?.delete())?
     }
 }
 
@@ -303,10 +327,10 @@ impl<D: Database> Export<D> {
 
 impl<D: Database> SnapshotSource for Export<D> {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
-        self.source()?.next_chunk()
+        allow_blocking(|| self.source()?.next_chunk()).map_err(SnapshotError::io)?
     }
 
     fn next_part(&mut self) -> Result<Option<raft_core::SnapshotPart>, SnapshotError> {
-        self.source()?.next_part()
+        allow_blocking(|| self.source()?.next_part()).map_err(SnapshotError::io)?
     }
 }
