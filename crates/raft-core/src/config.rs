@@ -37,6 +37,9 @@ pub struct RaftConfig {
     joins: bool,
     /// The rule for bootstrapping a new group. See [`with_founding`](Self::with_founding).
     pub founding: Option<Founding>,
+    /// How long an initial member that has no log waits before it bootstraps a group. See
+    /// [`with_bootstrap_delay`](Self::with_bootstrap_delay).
+    pub bootstrap_delay: Option<Duration>,
     /// The settings for automatic healing, which is off by default. See
     /// [`with_healing`](Self::with_healing).
     pub healing: Option<Healing>,
@@ -211,6 +214,7 @@ impl RaftConfig {
             members,
             joins: false,
             founding: None,
+            bootstrap_delay: None,
             healing: None,
             allows_downgrade: false,
             may_have_grown: false,
@@ -296,6 +300,21 @@ impl RaftConfig {
     #[must_use]
     pub const fn with_founding(mut self, founding: Founding) -> Self {
         self.founding = Some(founding);
+        self
+    }
+
+    /// Sets how long an initial member that has no log waits before it bootstraps a group.
+    ///
+    /// If the member has lost its disk, its group may have added members that this configuration
+    /// doesn't list. The delay gives those members time to connect and show that the group exists.
+    /// A member that has a log never waits.
+    ///
+    /// `raft-runtime` defaults to the time that its transport needs to reconnect, which is 1.2
+    /// seconds for TCP. If you use `raft-core` directly, there's no delay by default, and the
+    /// setting needs a [bootstrap rule](Self::with_founding).
+    #[must_use]
+    pub const fn with_bootstrap_delay(mut self, delay: Duration) -> Self {
+        self.bootstrap_delay = Some(delay);
         self
     }
 

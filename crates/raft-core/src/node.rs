@@ -76,7 +76,7 @@ impl RaftNode {
         config.validate()?;
         restored.validate()?;
         let mut server = ServerState::new(config, incarnation, restored, now);
-        // A group of one has no peers to ask, so it can decide at once.
+        // A group of one has no peers to ask, so it decides at once unless it has a delay.
         server.decide_founding();
         server.review_removal();
         let role = Role::Follower(Follower::at_start(&mut server));

@@ -452,6 +452,12 @@ impl Transport for LoopbackTransport {
         }
     }
 
+    fn reconnect_time(&self) -> std::time::Duration {
+        // Peers connect immediately, but their threads need a moment to respond.
+        let is_alone = self.network.hub.lock().nodes.is_empty();
+        std::time::Duration::from_millis(if is_alone { 0 } else { 100 })
+    }
+
     fn set_application_version(&self, version: u32) {
         self.state.lock().application_version = version;
     }

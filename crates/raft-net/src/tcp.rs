@@ -130,7 +130,7 @@ pub struct TcpConfig {
     pub silence_max: Duration,
     /// The initial delay before reconnecting to a node. The default is 20 ms.
     pub redial_min: Duration,
-    /// The maximum delay before reconnecting to a node. The default is 1 s.
+    /// The maximum delay before reconnecting to a node. The default is 200 ms.
     pub redial_max: Duration,
     /// How long a snapshot transfer may go without progress before either side aborts it. This must
     /// be longer than it takes to read a chunk from disk, or to write and sync one. The default is
@@ -167,7 +167,7 @@ impl Default for TcpConfig {
             ping_interval: Duration::from_millis(500),
             silence_max: Duration::from_secs(3),
             redial_min: Duration::from_millis(20),
-            redial_max: Duration::from_secs(1),
+            redial_max: Duration::from_millis(200),
             fetch_idle_max: Duration::from_secs(10),
             fetch_bytes_per_second_max: snapshot_server::DEFAULT_RATE,
             serves_max: 4,
@@ -317,6 +317,13 @@ impl TcpTransport {
     }
 }
 
+/// The time that we allow a peer for connecting once its backoff has ended. If this machine was
+/// down, the peer's operating system takes a second to repeat its first packet.
+const CONNECT_TIME: Duration = Duration::from_secs(1);
+
+/// A long backoff must not make the first requests to a new group time out.
+const RECONNECT_TIME_MAX: Duration = Duration::from_secs(4);
+
 impl Transport for TcpTransport {
     fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError> {
         let mut early = self.early.lock();
@@ -425,6 +432,10 @@ impl Transport for TcpTransport {
             });
             answered.await.unwrap_or(Err(RequestError::NoResponse))
         })
+    }
+
+    fn reconnect_time(&self) -> Duration {
+        self.config.redial_max.saturating_add(CONNECT_TIME).min(RECONNECT_TIME_MAX)
     }
 
     fn set_application_version(&self, version: u32) {

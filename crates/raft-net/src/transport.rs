@@ -6,6 +6,7 @@ use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft_core::{
@@ -112,6 +113,15 @@ pub trait Transport: Send + Sync + 'static {
     /// it started from.
     fn has_requests(&self) -> bool {
         false
+    }
+
+    /// Returns how long it can take until a running peer connects to this node after it starts.
+    /// This is called before [`start`](Self::start). The default is 1 second.
+    ///
+    /// A node with an empty disk waits this long before it bootstraps a group, in case its group
+    /// already exists. See [`with_bootstrap_delay`](raft_core::RaftConfig::with_bootstrap_delay).
+    fn reconnect_time(&self) -> Duration {
+        Duration::from_secs(1)
     }
 
     /// Sets the application version that this node announces to its peers. This is called before

@@ -217,7 +217,8 @@ impl Settings {
     /// describe together. The caller reports their invalid values.
     fn node(&self) -> RaftConfig {
         let id = self.last("id", read::<u64>).unwrap_or(0);
-        let mut members = self.last("members", members).unwrap_or([(id, Bytes::new())].into());
+        let mut members =
+            self.last("members", members).unwrap_or_else(|| [(id, Bytes::new())].into());
         let joins = self.last("join", read::<bool>) == Some(true) || !members.contains_key(&id);
         let own = self.last("address", address).or_else(|| members.get(&id).cloned());
         let own = own.unwrap_or_default();
@@ -269,6 +270,7 @@ const SETTINGS: &[(&str, &str, Put)] = &[
     ("join", SWITCH, |_, value| read::<bool>(value).map(drop)),
     setting!("cluster", COUNT, |value| read(value).map(ClusterId::new) => cluster),
     setting!("founding", "unanimous or majority", founding => Some(founding)),
+    setting!("bootstrap_delay", TIME, time => Some(bootstrap_delay)),
     ("healing", SWITCH, healing),
     ("voters_max", COUNT, voters_max),
     setting!("heartbeat_interval", TIME, time => heartbeat_interval),

@@ -3,6 +3,10 @@
 //! A start script cannot tell the first start from the one after a lost disk, so the member asks
 //! the others. The decision is not stored: a member asks again at each start while it has no entry,
 //! so a crash in the middle leaves no member waiting.
+//!
+//! The member can't ask those that joined later, because it doesn't know them. Suppose that `n1`
+//! bootstraps alone, adds `n2` and `n3`, and loses its disk. Its configuration still lists only
+//! itself. But `n2` and `n3` keep dialing `n1`, so it waits for their calls before it decides.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -155,6 +159,12 @@ impl ServerState {
         best.or_else(|| self.replica.showed_data.first().copied())
     }
 
+    /// When the bootstrap delay ends. That's the start of the process unless this is a founder.
+    pub(crate) fn earliest_founding(&self) -> Time {
+        let delay = self.config.bootstrap_delay.filter(|_| self.is_founder());
+        self.replica.founder.started_at.after(delay.unwrap_or_default())
+    }
+
     /// Decides to found, or to help finish an interrupted founding, if the reports allow it.
     /// Returns a term in which this disk must not vote, because an earlier disk of this node may
     /// have.
@@ -165,10 +175,11 @@ impl ServerState {
         let missing = self.missing_founders();
         let waited = self.now.since(self.replica.founder.started_at);
         let has_waited = waited >= 2 * self.config.election_timeout_max;
-        // A group that heals may have grown. Its later members get time to show their data.
-        if self.awaits_permission()
-            || self.config.healing.is_some() && !has_waited && self.holder_of_data().is_none()
-        {
+        // The group may have grown, so its later members get time to show their data. A group that
+        // heals grows by itself, so it gets that time even if the host has set no delay.
+        let awaits_calls =
+            self.now < self.earliest_founding() || self.config.healing.is_some() && !has_waited;
+        if self.awaits_permission() || awaits_calls && self.holder_of_data().is_none() {
             return None;
         }
         let majority_may = self.config.founding == Some(Founding::Majority)

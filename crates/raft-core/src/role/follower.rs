@@ -72,6 +72,7 @@ impl Follower {
         let waits =
             may_have_grown && state.membership.id() != EntryId::ZERO && state.compares_histories();
         let alone_at = if waits { state.now.after(config.election_timeout_max) } else { state.now };
+        let alone_at = alone_at.max(state.earliest_founding());
         Self::new(None, if is_alone { alone_at } else { deadline })
     }
 

@@ -180,6 +180,10 @@ impl Transport for RpcTransport {
         self.node.request(to, request)
     }
 
+    fn reconnect_time(&self) -> Duration {
+        self.node.reconnect_time()
+    }
+
     fn set_application_version(&self, version: u32) {
         self.node.set_application_version(version);
     }

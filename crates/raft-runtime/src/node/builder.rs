@@ -268,6 +268,7 @@ impl Builder {
         }
         let mut settings = self.settings.clone();
         let (opened, transport) = self.open(&mut *storage)?;
+        settings.config.bootstrap_delay.get_or_insert_with(|| transport.reconnect_time());
         settings.has_round_trips =
             settings.config.leader_placement && transport.measure_round_trips();
         let log = read_log(&mut *storage, GroupId::ZERO, settings.types)?;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raft_core::{
-    ClusterId, FatalError, GroupId, HistoryId, Identity, Incarnation, Membership, Peer, RaftConfig,
-    RaftNode, Restored, SnapshotMeta, StateMachine, Term,
+    ClusterId, ConfigError, FatalError, GroupId, HistoryId, Identity, Incarnation, Membership,
+    Peer, RaftConfig, RaftNode, Restored, SnapshotMeta, StateMachine, Term,
 };
 use raft_storage::{
     Applier, Copies, FIRST, FoundError, Refounded, SnapshotCompression, SnapshotWork, Storage,
@@ -137,8 +137,11 @@ fn identify(storage: &mut dyn Storage, config: &RaftConfig) -> Result<Identity, 
 ///
 /// # Errors
 ///
-/// Returns [`StartError::ForeignDisk`] and changes nothing if the storage isn't empty. Any other
-/// error leaves the storage incomplete, so delete it before you try again.
+/// Returns [`StartError::Config`] if `config` is invalid or is for a node that
+/// [joins](RaftConfig::join) a group, and [`StartError::ForeignDisk`] if the storage isn't empty.
+/// In both cases, nothing changes.
+///
+/// Any other error leaves the storage incomplete, so delete it before you try again.
 pub fn bootstrap(
     storage: &mut dyn Storage,
     config: &RaftConfig,
@@ -172,11 +175,11 @@ fn bootstrap_from(
     lineage: Option<HistoryId>,
 ) -> Result<SnapshotMeta, StartError> {
     config.validate().map_err(StartError::Config)?;
+    let membership = restored_membership(config)?;
     let identity = Identity {
         cluster: config.cluster,
         peer: Peer { node: config.node_id(), incarnation: new_incarnation()? },
     };
-    let membership = Membership::bootstrap(config.initial_members());
     let written = match lineage {
         None => raft_storage::bootstrap(storage, identity, &membership, machine),
         Some(lineage) => {
@@ -193,6 +196,17 @@ fn bootstrap_from(
             StartError::Snapshot(error.to_string())
         }
     })
+}
+
+/// Returns the first membership of a group that starts from a backup.
+pub(crate) fn restored_membership(config: &RaftConfig) -> Result<Membership, StartError> {
+    let members = config.initial_members();
+    if members.is_empty() {
+        let reason = "members: the list is empty, as for a node that joins, so the restored group \
+                      could never elect a leader; list all of its members, including this node";
+        return Err(StartError::Config(ConfigError::Violations(vec![reason.to_owned()])));
+    }
+    Ok(Membership::bootstrap(members))
 }
 
 /// Earlier name of [`bootstrap`].

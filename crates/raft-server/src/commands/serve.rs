@@ -464,6 +464,8 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
     };
     let mut raft =
         if config.allows_downgrade { raft.allowing_downgrade_without_history() } else { raft };
+    // `Starter` has its own wait for calls, which also covers callers with other cluster IDs.
+    raft.bootstrap_delay = Some(std::time::Duration::ZERO);
     raft.healing = config.healing;
     raft.leader_placement = config.places_leader;
     // The first member may list only itself for ever, as with kubeadm.

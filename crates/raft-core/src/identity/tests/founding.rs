@@ -1,5 +1,7 @@
 //! What lets an empty member found its group.
 
+use core::time::Duration;
+
 use super::*;
 use crate::RaftConfig;
 
@@ -69,6 +71,42 @@ fn a_group_of_one_campaigns_as_soon_as_it_may_found() {
     free.allow_founding();
     refused.allow_founding();
     assert_eq!([free, refused].map(|node| node.state().current_term().get()), [1, 0]);
+}
+
+const DELAY: Duration = Duration::from_millis(1200);
+
+#[test]
+fn a_lone_founder_campaigns_right_after_its_delay_unless_a_later_member_has_called() {
+    let config = RaftConfig::new(1, Vec::new()).with_founding(Founding::Unanimous);
+    let config = config.with_bootstrap_delay(DELAY);
+    let end = Time::ZERO.after(DELAY);
+    let mut new =
+        RaftNode::new(config, peer(1).incarnation, Restored::default(), Time::ZERO).unwrap();
+    while new.deadline().at < end {
+        new.handle_timeout(new.deadline().at);
+        assert_eq!(new.state().current_term(), Term::ZERO);
+    }
+    assert_eq!(new.deadline().at, end);
+    let (mut refused, mut called) = (new.clone(), new.clone());
+    refused.handle_refused(n(2));
+    called.server_mut().hears(peer(2), &member().report());
+    let terms = [new, refused, called].map(|mut node| {
+        node.handle_timeout(end);
+        node.state().current_term().get()
+    });
+    assert_eq!(terms, [1, 0, 0]);
+}
+
+#[test]
+fn several_founders_that_are_all_empty_wait_for_later_members_too() {
+    let mut state = founder();
+    state.config.bootstrap_delay = Some(DELAY);
+    (2..=3).for_each(|id| _ = state.is_answered(peer(id), &founder().report()));
+    let may_found = |millis| {
+        state.at_millis(millis).decide_founding();
+        state.may_found()
+    };
+    assert_eq!([1199, 1200].map(may_found), [false, true]);
 }
 
 #[test]

@@ -9,13 +9,14 @@
 //! empty replica asks the other initial members whether they have data before it votes.
 
 use bytes::Bytes;
-use raft_core::{GroupId, Membership, Persist, Restored, StateMachine};
+use raft_core::{GroupId, Persist, Restored, StateMachine};
 use raft_storage::{LogState, Storage, bootstrap_group};
 
 use super::serve::first_write;
 use super::write;
 use crate::error::StartError;
 use crate::host::group_host::{GroupHost, Idle};
+use crate::node::open::restored_membership;
 
 impl GroupHost {
     /// Creates a group on this node only, for use with
@@ -95,7 +96,7 @@ impl GroupHost {
             tracing::info!(group = %id, "skipping bootstrap: the group is already on disk");
             return Ok(());
         }
-        let membership = Membership::bootstrap(self.initial_config(members)?.initial_members());
+        let membership = restored_membership(&self.initial_config(members)?)?;
         let snapshots = &self.inner.resources.opened.manager;
         let (_, persist) = bootstrap_group(snapshots, id, &membership, machine)
             .map_err(|error| StartError::Snapshot(error.to_string()))?;

@@ -1,0 +1,83 @@
+//! A node with an empty disk bootstraps a group only if that group is new and can work.
+
+use std::time::Duration;
+
+use raft_runtime::{
+    Builder, Consistency, InMemoryStateMachine, Loopback, MemoryStorage, Raft, RaftConfig,
+    StartError, Storage as _, TcpConfig, TcpTransport, Transport, Trouble, bootstrap,
+};
+use tokio::time::Instant;
+
+use crate::identity::until;
+
+const PATIENCE: Duration = Duration::from_mins(1);
+
+fn builder(config: RaftConfig, transport: impl Transport) -> Builder {
+    let config = config
+        .with_heartbeat_interval(Duration::from_millis(20))
+        .with_election_timeout(Duration::from_millis(100), Duration::from_millis(200));
+    let builder = Raft::builder(config).storage(MemoryStorage::new()).transport(transport);
+    builder.state_machine(InMemoryStateMachine::new()).operation_timeout(PATIENCE)
+}
+
+fn alone(id: u64) -> RaftConfig {
+    RaftConfig::new(id, Vec::new())
+}
+
+async fn wait_until_not_admitted(node: &Raft) {
+    let is_not_admitted = |trouble: &Trouble| matches!(trouble, Trouble::NotAdmitted { .. });
+    until("the node has found the group", async || {
+        node.troubles().into_iter().find(is_not_admitted)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_node_gives_peers_time_to_reconnect_before_it_bootstraps() {
+    let (transport, started_at) = (TcpTransport::new(TcpConfig::default()), Instant::now());
+    let delay = transport.reconnect_time();
+    assert!(delay > TcpConfig::default().redial_max && delay < Duration::from_secs(2));
+    let node = builder(alone(1), transport).start().unwrap();
+    node.propose("key\0value").await.unwrap();
+    assert!(started_at.elapsed() >= delay);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_member_of_a_grown_group_rejoins_after_losing_its_disk() {
+    let network = Loopback::network();
+    let first = builder(alone(1), network.join()).start().unwrap();
+    first.propose("key\0value").await.unwrap();
+    let later = [2, 3].map(|id| builder(RaftConfig::join(id), network.join()).start().unwrap());
+    for node in &later {
+        first.add_member(node.id(), "loopback").await.unwrap();
+    }
+    for node in &later {
+        let is_settled =
+            |members: raft_runtime::Membership| members.voters().len() == 3 && !members.is_joint();
+        until("three voters", async || is_settled(node.membership().await).then_some(())).await;
+    }
+    first.shutdown().await;
+
+    let wiped = builder(alone(1).with_bootstrap_delay(PATIENCE), network.join()).start().unwrap();
+    wait_until_not_admitted(&wiped).await;
+    assert_ne!(wiped.leader(), Some(wiped.id()));
+    let recorded = async || later[0].membership().await.members()[&wiped.id()].incarnation;
+    let lost_disk = recorded().await;
+    // An election can interrupt the change.
+    while recorded().await == lost_disk && later[0].readmit_member(wiped.id()).await.is_err() {}
+    assert_eq!(wiped.read(Consistency::Linearizable, "key").await.unwrap(), "value");
+    for node in later.iter().chain([&wiped]) {
+        node.shutdown().await;
+    }
+}
+
+#[test]
+fn a_backup_cannot_be_restored_with_the_configuration_of_a_joining_node() {
+    let (mut storage, backup) = (MemoryStorage::new(), InMemoryStateMachine::new());
+    let error = bootstrap(&mut storage, &RaftConfig::join_at(4, "here"), &backup).unwrap_err();
+    assert!(matches!(error, StartError::Config(_)), "{error}");
+    assert!(error.to_string().contains("list all of its members"), "{error}");
+    assert_eq!(storage.identity(), None);
+    bootstrap(&mut storage, &alone(4), &backup).unwrap();
+}
