@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-/// Maximum size of a request or a response in bytes.
+/// Maximum size of a response, or of a guest's request, in bytes.
 pub(crate) const REQUEST_BYTES_MAX: u64 = 1 << 20;
 
 /// A function that handles requests from other hosts and returns the response.

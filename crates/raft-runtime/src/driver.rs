@@ -20,4 +20,5 @@ pub(crate) mod running;
 pub(crate) mod shortage;
 pub(crate) mod snapshot_thread;
 pub(crate) mod turns;
+pub(crate) mod upgrade;
 pub(crate) mod wakes;

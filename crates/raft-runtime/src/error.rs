@@ -93,16 +93,17 @@ pub enum WriteError {
         /// What's wrong with the result, and how to fix it.
         reason: String,
     },
-    /// A remote client couldn't reach any node that serves the group before the timeout. The
-    /// command wasn't applied.
+    /// A remote client couldn't reach any node that serves the group before the timeout. During a
+    /// rolling upgrade, this can also mean that an older member didn't respond when it was asked to
+    /// check the command. The command wasn't applied.
     Unreachable {
         /// Why each address failed.
         reason: String,
     },
-    /// A node rejected a remote client, because the client doesn't have permission or uses
-    /// incompatible types. The command wasn't applied.
+    /// A member that still runs an older application version can't read the command, or a remote
+    /// client doesn't have permission or uses incompatible types. The command wasn't applied.
     Refused {
-        /// Why the client was rejected.
+        /// Why the command or the client was rejected.
         reason: String,
     },
 }

@@ -10,4 +10,5 @@ mod questions;
 pub(crate) mod raft;
 pub(crate) mod session;
 pub(crate) mod topics;
+mod upgrade;
 mod versions;

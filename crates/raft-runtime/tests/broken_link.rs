@@ -75,7 +75,7 @@ fn start(root: &Path, listen: SocketAddr, advertise: SocketAddr, config: RaftCon
 }
 
 /// An unused address.
-async fn free_address() -> SocketAddr {
+pub(crate) async fn free_address() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
     listener.local_addr().expect("it listens")
 }

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test says what it needs by panicking without it")]
 
+mod async_database;
 mod broken_link;
 mod cluster;
 mod differences;
@@ -9,6 +10,7 @@ mod disk_calls;
 mod durable;
 mod encodings;
 mod events;
+mod first_start;
 mod full_disk;
 mod groups;
 mod healing;
@@ -24,6 +26,7 @@ mod snapshots;
 mod stalled_disk;
 mod state_machines;
 mod typed;
+mod upgrades;
 
 use raft_runtime::{GroupHost, GroupId, NodeId, Raft, TransferError, TransferRefusal};
 

@@ -69,7 +69,9 @@ pub(super) async fn serve(
     let Ok(_permit) = local.request_permits.try_acquire() else { return };
     let handler = if from == GUEST_NODE { &*local.guest_handler } else { &local.request_handler };
     let Some(handler) = handler.0.get() else { return };
-    let mut requests = FrameReader::new(requests, version, REQUEST_BYTES_MAX);
+    // A member's request may carry a command, which can be as large as in any other message.
+    let bytes_max = if from == GUEST_NODE { 0 } else { local.config.frame_bytes_max };
+    let mut requests = FrameReader::new(requests, version, bytes_max.max(REQUEST_BYTES_MAX));
     let limit = local.config.handshake_time_max;
     let Ok(Ok(request)) = timeout(limit, read(&mut requests, Kind::Request)).await else { return };
     let response = handler(request).await;

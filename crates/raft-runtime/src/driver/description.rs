@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::driver::running::Running;
 
+const APPLICATION_VERSION: u8 = 4;
 const DESCRIBE: u8 = 6;
 const ANSWER: u8 = 7;
 
@@ -61,6 +62,20 @@ pub(crate) enum Undescribed {
     Old,
     /// The group does not run there.
     Absent,
+}
+
+/// Encodes the question for the version of a group's application.
+pub(crate) fn encode_version_request(group: GroupId) -> Bytes {
+    let mut out = BytesMut::from(&[APPLICATION_VERSION][..]);
+    put_varint(&mut out, group.get());
+    out.freeze()
+}
+
+/// Decodes what [`encode_version_request`] encoded.
+pub(crate) fn decode_version_request(bytes: Bytes) -> Option<GroupId> {
+    let mut reader = Reader::new(bytes);
+    reader.byte("kind").ok().filter(|kind| *kind == APPLICATION_VERSION)?;
+    reader.varint("group").ok().map(GroupId::new)
 }
 
 impl Question {
@@ -167,6 +182,13 @@ impl Running {
             Ok(Err(RequestError::NotSent)) => Err(Undescribed::NotSent),
             Ok(Err(RequestError::NoResponse | _)) | Err(_) => Err(Undescribed::Silent),
         }
+    }
+
+    /// Asks a peer which application version it runs for this group.
+    pub(crate) async fn version_at(&self, node: NodeId) -> Option<u32> {
+        let asked = self.metrics.transport.request(node, encode_version_request(self.group));
+        let answer = timeout(self.timeouts.attempt_timeout, asked).await.ok()?.ok()?;
+        Some(u32::from_le_bytes(*answer.first_chunk()?))
     }
 
     pub(crate) async fn describe(

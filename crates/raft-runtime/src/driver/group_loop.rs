@@ -383,6 +383,7 @@ impl GroupLoop {
                 self.shared.set_refusal(peer.node, None);
                 self.watch.newcomer.iter_mut().for_each(|it| it.forget(peer.node));
                 self.running.greet(peer.node);
+                self.running.upgrade.revoke_clearance();
                 self.node.handle_connected(now, peer.node);
             }
             TransportEvent::PeerDown(node) => {

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::driver::knowledge::Knowledge;
 use crate::driver::knowledge::Types;
 use crate::driver::log_reader::LogReader;
+use crate::driver::upgrade::UpgradeGuard;
 use crate::error::{End, WriteError};
 use crate::metrics::Metrics;
 use crate::shared::group_state::Shared;
@@ -36,6 +37,7 @@ pub(crate) struct Running {
     /// The description of the types of its data.
     pub(crate) stored_types: bytes::Bytes,
     pub(crate) allows_downgrade: bool,
+    pub(crate) upgrade: UpgradeGuard,
 }
 
 /// Refuses bytes that the state machine could not read, because they would stop every node.

@@ -9,9 +9,6 @@
 //! command   3 · group · time limit in ms · the bytes of the command
 //! answer    0 and the answer of the state machine, or 2 if the outcome is unknown, or nothing if
 //!           the command was not applied
-//!
-//! version   4 · group
-//! answer    the version of the group's application u32, or nothing if it does not run
 //! ```
 //!
 //! Numbers without a size are varints. Requests for group 0 omit the group, as earlier versions do.
@@ -32,23 +29,8 @@ const VERSION: u8 = 1;
 /// The first byte of a request for a group other than 0. The group and `VERSION` follow.
 const GROUP_PREFIX: u8 = 2;
 const COMMAND: u8 = 3;
-const APPLICATION_VERSION: u8 = 4;
 /// The first byte of the requests that `host/requests.rs` encodes.
 pub(crate) const FOR_HOST: u8 = 5;
-
-/// Encodes the question for the version of a group's application.
-pub(crate) fn encode_version_request(group: GroupId) -> Bytes {
-    let mut out = BytesMut::from(&[APPLICATION_VERSION][..]);
-    put_varint(&mut out, group.get());
-    out.freeze()
-}
-
-/// Decodes what [`encode_version_request`] encoded.
-pub(crate) fn decode_version_request(bytes: Bytes) -> Option<GroupId> {
-    let mut reader = Reader::new(bytes);
-    reader.byte("kind").ok().filter(|kind| *kind == APPLICATION_VERSION)?;
-    reader.varint("group").ok().map(GroupId::new)
-}
 
 /// Encodes a command of a group with its time limit.
 pub(crate) fn encode_command(group: GroupId, command: &[u8], limit: Duration) -> Bytes {

@@ -12,12 +12,12 @@ use raft_net::{RequestError, RequestHandler};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::driver::description::Question;
+use crate::driver::description::{Question, decode_version_request};
 use crate::driver::registry::Registry;
+use crate::driver::upgrade::CheckRequest;
 use crate::error::{ChangeError, TransferError};
 use crate::handle::change_codec::{
-    decode_command, decode_request, decode_response, decode_version_request, encode_answer,
-    encode_request, encode_response,
+    decode_command, decode_request, decode_response, encode_answer, encode_request, encode_response,
 };
 use crate::handle::raft::Raft;
 use crate::handle::topics::decode_topic_request;
@@ -323,6 +323,10 @@ async fn handle(registry: Weak<Registry>, request: Bytes, operation_timeout: Dur
     }
     if let Some((group, question)) = Question::decode(request.clone()) {
         return question.serve(raft(group, operation_timeout)).await;
+    }
+    if let Ok(check) = CheckRequest::decode(request.clone()) {
+        let raft = raft(check.group, operation_timeout);
+        return check.serve(raft).await;
     }
     if let Some((group, topic)) = decode_topic_request(request.clone()) {
         let Some(raft) = raft(group, operation_timeout) else { return Bytes::new() };

@@ -5,6 +5,7 @@
 //! Everything else happens in a boxed future.
 
 use std::pin::Pin;
+use std::slice;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -32,7 +33,7 @@ enum Step<'a> {
     New,
     /// The first attempt is pending; it began at this time.
     First(Time, AdmissionPermit<'a>, PendingRequest<'a>),
-    /// The proposal waits for admission, or is being retried.
+    /// The proposal waits for older members or for admission, or is being retried.
     Again(Pin<Box<dyn Future<Output = Result<Response, WriteError>> + Send + 'a>>),
 }
 
@@ -41,12 +42,17 @@ impl<'a> Proposing<'a> {
         let (raft, clock) = (self.raft, self.raft.node.metrics.clock);
         let (requested_at, leader_term) = (clock.now(), raft.leader_term);
         let payload = seal_command(self.command.clone());
-        let Some(permit) = raft.node.shared.admission.try_enter(payload.cost()) else {
-            return Step::Again(Box::pin(raft.submit(
-                payload,
-                clock.instant(requested_at).into(),
-                false,
-            )));
+        let must_ask = raft.node.may_have_older_members();
+        let admission = &raft.node.shared.admission;
+        let permit = if must_ask { None } else { admission.try_enter(payload.cost()) };
+        let Some(permit) = permit else {
+            let (command, requested_at) =
+                (self.command.clone(), clock.instant(requested_at).into());
+            return Step::Again(Box::pin(async move {
+                let deadline = raft.deadline_from(requested_at);
+                raft.check_with_older_members(&[command], deadline).await?;
+                raft.submit(payload, requested_at, false).await
+            }));
         };
         let propose = |ticket| Proposal { payload, ticket, requested_at, leader_term };
         let deadline = requested_at.after(raft.operation_timeout);
@@ -135,9 +141,11 @@ impl Raft {
         if leader == self.id() || self.leader_term.is_some() {
             return self.propose(command).await;
         }
+        let deadline = self.deadline();
+        self.check_with_older_members(slice::from_ref(&command), deadline).await?;
         let request = encode_command(self.node.group, &command, after);
         let sent = self.node.metrics.transport.request(leader, request);
-        match timeout_at(self.deadline(), sent).await {
+        match timeout_at(deadline, sent).await {
             Ok(Ok(answer)) => decode_answer(&answer, leader),
             Ok(Err(RequestError::NotSent)) => Err(WriteError::NotLeader { leader: Some(leader) }),
             Ok(Err(RequestError::NoResponse | _)) => Err(WriteError::Dropped),

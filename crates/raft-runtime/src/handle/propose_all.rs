@@ -29,8 +29,8 @@ impl Raft {
     /// The commands that succeed are applied in the order that you gave. To preserve that order, a
     /// command that was rejected by a full queue isn't retried if a later command was accepted.
     ///
-    /// The timeout covers the whole call. If the node has a typed state that can't decode one of
-    /// the commands, all of them are rejected.
+    /// The timeout covers the whole call. If the node has a typed state, and this node or an older
+    /// member can't decode one of the commands, all of them are rejected.
     ///
     /// # Examples
     ///
@@ -62,6 +62,9 @@ impl Raft {
             return vec![Err(error); commands.len()];
         }
         let deadline = self.deadline();
+        if let Err(error) = self.check_with_older_members(&commands, deadline).await {
+            return vec![Err(error); commands.len()];
+        }
         let mut results = Vec::with_capacity(commands.len());
         let error = loop {
             let left = &commands[results.len()..];

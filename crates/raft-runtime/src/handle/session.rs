@@ -7,6 +7,7 @@
 //!   use.
 
 use std::collections::BTreeSet;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -195,7 +196,15 @@ impl Raft {
                     .to_owned();
             return Err(WriteError::UnreadableCommand { reason });
         }
-        Ok(self.submit(Payload::in_session(tag, command), Instant::now(), true).await?.bytes)
+        let requested_at = Instant::now();
+        let deadline = self.deadline_from(requested_at);
+        match self.check_with_older_members(slice::from_ref(&command), deadline).await {
+            Ok(()) => {}
+            Err(error @ WriteError::Refused { .. }) => return Err(error),
+            // An earlier attempt with this tag may have been applied.
+            Err(_) => return Err(WriteError::TimedOut { after: self.operation_timeout }),
+        }
+        Ok(self.submit(Payload::in_session(tag, command), requested_at, true).await?.bytes)
     }
 }
 
@@ -285,6 +294,10 @@ impl Request {
             return Err(WriteError::Overloaded);
         }
         let deadline = raft.deadline_from(requested_at);
+        // A request that was sent before has passed this check, and may have been applied.
+        if !self.is_sent.load(Ordering::Relaxed) {
+            raft.check_with_older_members(slice::from_ref(&self.command), deadline).await?;
+        }
         let in_window = timeout_at(deadline, serials.wait_for_window(self.serial)).await;
         in_window.map_err(|_| WriteError::Overloaded)?;
         let (client, serial, answered) = (*client, self.serial, serials.answered());

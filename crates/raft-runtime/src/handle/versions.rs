@@ -8,7 +8,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::driver::description::Undescribed;
 use crate::error::ReadError;
-use crate::handle::change_codec::encode_version_request;
 use crate::handle::raft::{Consistency, Raft};
 
 /// A member that has not said its version is asked again after this many election timeouts.
@@ -29,45 +28,17 @@ impl Raft {
             let mut version = known.get(node).copied();
             // A host announces one version, and a group may have a later one.
             if self.node.metrics.group.is_some() && version < Some(self.node.application_version) {
-                version = version.max(self.version_at(*node).await);
+                version = version.max(self.node.version_at(*node).await);
             }
             versions.insert(*node, version);
         }
         versions
     }
 
-    /// Whether a majority is known to run this node's version or a later one, and no member in
-    /// contact an earlier one. One that is down does not count, or it would stop all writes.
-    #[cfg(feature = "serde")]
-    pub(crate) async fn has_lowest_version(&self) -> bool {
-        let (own, membership) = (self.node.application_version, self.membership().await);
-        let announced = self.node.metrics.transport.application_versions();
-        let (network, mut known) = (self.node.metrics.network(), vec![self.id()]);
-        let is_up = |node: &&NodeId| network.peers.get(node).is_some_and(|it| it.is_connected);
-        for node in membership.members().keys().filter(is_up) {
-            let mut version = announced.get(node).copied();
-            if self.node.metrics.group.is_some() && version < Some(own) {
-                version = self.version_at(*node).await;
-            }
-            if version.is_some_and(|it| it < own) {
-                return false;
-            }
-            known.extend(version.map(|_| *node));
-        }
-        let voters = membership.voters();
-        2 * voters.iter().filter(|node| known.contains(node)).count() > voters.len()
-    }
-
-    async fn version_at(&self, node: NodeId) -> Option<u32> {
-        let asked = self.node.metrics.transport.request(node, encode_version_request(self.group()));
-        let answer = timeout(self.node.timeouts.attempt_timeout, asked).await.ok()?.ok()?;
-        Some(u32::from_le_bytes(*answer.first_chunk()?))
-    }
-
     /// Waits until every member is running at least the given application version.
     ///
-    /// A node stops when it meets a command that it doesn't know. So when a release adds a command,
-    /// call this method before you propose that command.
+    /// An older member can't apply a command that it doesn't know. So when a release adds a
+    /// command, call this method before you propose that command.
     ///
     /// A member that is down counts as upgraded if the whole group reached this version earlier.
     /// This call needs a quorum and has no timeout.

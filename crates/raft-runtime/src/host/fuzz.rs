@@ -12,10 +12,13 @@ use super::requests::{
     Page, PageFormat, Request, Verdict, decode_failures, decode_groups, encode_failures,
     encode_groups,
 };
-use crate::driver::description::{Description, Question};
+use crate::driver::description::{
+    Description, Question, decode_version_request, encode_version_request,
+};
+use crate::driver::upgrade::{CheckRequest, CheckResponse};
 use crate::handle::change_codec::{
-    decode_command, decode_request, decode_response, decode_version_request, encode_command,
-    encode_request, encode_response, encode_version_request,
+    decode_command, decode_request, decode_response, encode_command, encode_request,
+    encode_response,
 };
 
 /// Passes the input to every decoder of requests and responses.
@@ -60,6 +63,12 @@ fn fuzz_group_requests(input: &[u8]) {
     }
     if let Ok(description) = Description::decode(bytes()) {
         assert_eq!(Description::decode(description.encode()), Ok(description));
+    }
+    if let Ok(request) = CheckRequest::decode(bytes()) {
+        assert_eq!(CheckRequest::decode(request.encode()), Ok(request));
+    }
+    if let Ok(response) = CheckResponse::decode(bytes()) {
+        assert_eq!(CheckResponse::decode(response.encode()), Ok(response));
     }
     if let Some(group) = decode_version_request(bytes()) {
         assert_eq!(decode_version_request(encode_version_request(group)), Some(group));

@@ -24,6 +24,7 @@ use crate::driver::pool::Pool;
 use crate::driver::registry::Registry;
 use crate::driver::running::{Running, Timeouts};
 use crate::driver::snapshot_thread::{GroupQueue, Jobs, SnapshotAccess, Snapshots};
+use crate::driver::upgrade::UpgradeGuard;
 use crate::driver::wakes::Wakes;
 use crate::error::{End, Halted, StartError};
 use crate::handle::raft::Raft;
@@ -232,6 +233,7 @@ impl Resources {
             check_command: settings.check_command,
             stored_types: self.registry.knowledge.share_types(stored_types.into()),
             allows_downgrade: settings.config.allows_downgrade(),
+            upgrade: UpgradeGuard::default(),
         })
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::{GroupId, Index, NodeId, Payload, SessionTag};
 use raft_net::link::{HANDSHAKE_TIME_MAX, Link, Reader, Sender};
+use raft_planner::Fact;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -42,9 +43,6 @@ const REQUEST_BYTES: u32 = 4 << 10;
 pub(super) const STATES_MAX: usize = 4;
 const READS_MAX: usize = 64;
 const GROUP_READS_MAX: usize = 8;
-
-/// How long a node relies on what it has found out about the versions of its members.
-const VERSIONS_AGE_MAX: Duration = Duration::from_millis(250);
 
 /// A client pings twice a second, but its machine may be busy.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -312,27 +310,23 @@ async fn propose(
         return Err(Failure::Overloaded);
     }
     service.check(&command).map_err(Failure::Unreadable)?;
-    if raft.node.application_version > 0 {
-        Box::pin(require_lowest_version(raft)).await?;
-    }
+    raft.check_with_older_members(std::slice::from_ref(&command), raft.deadline()).await?;
+    require_no_better_node(raft)?;
     let response = raft.submit(Payload::in_session(tag, command), Instant::now(), false).await?;
     Ok((raft.position_of(&response), response.bytes))
 }
 
-/// During an upgrade only the earliest program knows which commands all members can read, so the
-/// client has to go to a node with that.
-async fn require_lowest_version(raft: &Raft) -> Result<(), Failure> {
-    let mut until = raft.node.shared.health.has_lowest_version.lock().await;
-    if until.is_none_or(|it| it < Instant::now()) {
-        if !raft.has_lowest_version().await {
-            let version = raft.node.application_version;
-            return Err(Failure::Elsewhere(format!(
-                "not all members are running version {version} yet"
-            )));
-        }
-        *until = Some(Instant::now() + VERSIONS_AGE_MAX);
+/// An older member that runs release 0.3 can't check a command for this node, but its own listener
+/// checks the commands that it receives. So if that member has a listener, the client goes there.
+fn require_no_better_node(raft: &Raft) -> Result<(), Failure> {
+    let unchecked = raft.node.upgrade.unchecked_members.lock().clone();
+    let is_better =
+        |fact: Fact| matches!(fact, Fact::Listener { node, .. } if unchecked.contains(&node));
+    if unchecked.is_empty() || !raft.node.knowledge.catalog.lock().listeners().any(is_better) {
+        return Ok(());
     }
-    Ok(())
+    let version = raft.node.application_version;
+    Err(Failure::Elsewhere(format!("not all members are running version {version} yet")))
 }
 
 /// Waits for an entry after a position. Fails if this node may be cut off from those that come.

@@ -53,9 +53,6 @@ pub(crate) struct Shared {
 pub(crate) struct Health {
     pub(crate) awaits_vote: AtomicBool,
     pub(crate) seems_removed: AtomicBool,
-    /// Until then, members are taken to read the commands that this node can read.
-    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only types have clients"))]
-    pub(crate) has_lowest_version: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     pub(crate) unhealthy: Mutex<Vec<NodeId>>,
     /// The last fingerprints of the state, ascending.
     pub(crate) fingerprints: Mutex<Vec<(Index, u64)>>,

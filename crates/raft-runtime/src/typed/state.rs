@@ -100,9 +100,10 @@ pub trait State: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The version of your application. Increase it whenever you add a command or change your
     /// types.
     ///
-    /// A node stops when it meets a command that it doesn't know. Before you propose a new command,
-    /// call [`Raft::wait_for_version`](crate::Raft::wait_for_version) to make sure that every
-    /// member has been upgraded.
+    /// During a rolling upgrade, a command that a running member with a lower version can't read
+    /// fails with [`WriteError::Refused`]. Before you propose a new command, call
+    /// [`Raft::wait_for_version`](crate::Raft::wait_for_version) to make sure that every member has
+    /// been upgraded.
     const VERSION: u32 = 0;
 
     /// Allows this release to drop or convert fields when it loads a state that was stored by a

@@ -210,7 +210,7 @@ async fn each_action_needs_its_permission_and_a_panic_fails_only_its_query() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_node_of_the_lowest_version_takes_commands_also_after_a_rollback() {
+async fn an_upgraded_node_takes_commands_while_an_older_one_has_no_listener() {
     let cluster = Cluster::empty(2);
     let new = cluster.builder(1).replicate(Numbers::<1>::default()).unwrap();
     let upgraded = cluster.builder(2).replicate(Numbers::<1>::default()).unwrap();
@@ -219,12 +219,7 @@ async fn only_a_node_of_the_lowest_version_takes_commands_also_after_a_rollback(
     assert_eq!(remote.with_timeout(PATIENCE).propose(1).await, Ok(1));
     upgraded.raft().shutdown().await;
     let old = cluster.builder(2).replicate(Numbers::<0>::default()).unwrap();
-    let is_refused =
-        |error: WriteError| error.to_string().contains("not all members are running version 1");
-    let hasty = remote.with_timeout(Duration::from_millis(500));
-    in_time(async { while !hasty.propose(2).await.is_err_and(is_refused) {} }).await;
-    old.serve_clients("127.0.0.1:0", |_, _, _| true).unwrap();
-    remote.with_timeout(PATIENCE).propose(3).await.unwrap();
+    assert_eq!(remote.with_timeout(PATIENCE).propose(2).await, Ok(2));
     new.raft().shutdown().await;
     old.raft().shutdown().await;
 }

@@ -59,6 +59,10 @@ impl GroupLoop {
                 self.status.receiver_count() > 1
             });
         }
+        if changed {
+            // A new member may run an older version. The status has to show that member first.
+            self.running.upgrade.revoke_clearance();
+        }
     }
 
     /// Publishes the troubles of the node, and logs those that are new.
