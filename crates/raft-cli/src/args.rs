@@ -115,8 +115,8 @@ pub(crate) enum Command {
     ///
     /// raftd reclaims space automatically, so you don't need to defragment it regularly. If raftd
     /// keeps large values in files (incremental snapshots), a deleted value can remain on disk
-    /// indefinitely. To erase such values, run compact and then `defrag --cluster`. Each member
-    /// rewrites its files in the background.
+    /// indefinitely. To erase such values, run compact and then `defrag --cluster`. The members
+    /// rewrite their files one at a time, and each has an hour unless you set --command-timeout.
     Defrag(DefragArgs),
     /// Downgrade an etcd cluster (to downgrade raftd, use raftd's --allow-downgrade flag)
     #[command(subcommand)]

@@ -109,6 +109,11 @@ impl Client {
         Self { endpoints, ..self.clone() }
     }
 
+    /// Returns a copy of this client with another time limit, unless the user has given one.
+    pub(crate) fn with_default_timeout(&self, timeout: Duration) -> Self {
+        Self { command_timeout: self.time_limit().unwrap_or(timeout), ..self.clone() }
+    }
+
     /// The time limit of a command that has none by default; `None` without `--command-timeout`.
     pub(crate) fn time_limit(&self) -> Option<Duration> {
         self.is_timeout_given.then_some(self.command_timeout)

@@ -183,13 +183,13 @@ pub use self::role::transition::Ballot;
 pub use self::session::{Execution, SessionError, SessionLimits, SessionTable, SessionTag};
 pub use self::snapshot::{Chunk, ChunkSink, ChunkStore, FetchOutcome, SnapshotMeta};
 pub use self::state::RaftState;
-#[doc(hidden)]
-pub use self::state_machine::BlobStore;
 pub use self::state_machine::{
     ApplyWhen, Awaited, Blob, BlobId, Durable, FatalError, Fingerprint, InMemoryStateMachine,
     SnapshotCursor, SnapshotError, SnapshotItems, SnapshotPart, SnapshotParts, SnapshotSource,
     Splittable, StateMachine, StateMachineCodec,
 };
+#[doc(hidden)]
+pub use self::state_machine::{BlobStore, HoldNumber, HoldSpan, Holds};
 pub use self::status::{
     Counters, ElectionCause, ProgressMode, ProgressStatus, RoleCause, RoleName, Status, Usage,
 };

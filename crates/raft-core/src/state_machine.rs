@@ -5,6 +5,7 @@
 
 mod blob;
 mod boxed;
+mod hold;
 mod in_memory;
 mod items;
 
@@ -18,6 +19,7 @@ use core::mem;
 use bytes::Bytes;
 
 pub use self::blob::{Blob, BlobId, BlobStore, SnapshotPart, SnapshotParts};
+pub use self::hold::{HoldNumber, HoldSpan, Holds};
 pub use self::in_memory::InMemoryStateMachine;
 pub use self::items::SnapshotItems;
 use crate::codec::Reader;

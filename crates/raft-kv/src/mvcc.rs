@@ -134,16 +134,17 @@ impl Mvcc {
         Self { keeps_blob_ids: self.keeps_blob_ids, held: self.held.clone(), ..Self::default() }
     }
 
-    /// Puts all stored values that can be read under the present holds. Calls `lacks` for each blob
-    /// of which the files have no intact copy.
-    pub(crate) fn keep_blobs(&self, values: &Values, mut lacks: impl FnMut(&Version, BlobId)) {
+    /// Puts all stored values that can be read under this map's hold and all later ones. Calls
+    /// `lacks` for each blob of which the files have no intact copy.
+    pub(crate) fn keep_blobs(&self, mut lacks: impl FnMut(&Version, BlobId)) {
+        let Some(held) = &self.held else { return };
         let mut blobs = self.versions().flat_map(|it| it.stored_ids().map(move |id| (it, id)));
         loop {
             let (versions, ids): (Vec<_>, Vec<_>) = blobs.by_ref().take(KEPT_AT_ONCE).unzip();
             if ids.is_empty() {
                 return;
             }
-            values.keep(&ids).into_iter().for_each(|at| lacks(versions[at], ids[at]));
+            held.keep(&ids).into_iter().for_each(|at| lacks(versions[at], ids[at]));
         }
     }
 
@@ -321,9 +322,9 @@ impl Mvcc {
             if ids.is_empty() && self.keeps_blob_ids {
                 ids = blob_ids_of(bytes).into();
             }
-            if let Some(values) = self.values().filter(|_| !ids.is_empty()) {
+            if let Some(held) = self.held.as_ref().filter(|_| !ids.is_empty()) {
                 for (id, blob) in decode_ids(&ids).zip(bytes.chunks(Blob::BYTES_MAX)) {
-                    values.add(id, || Bytes::copy_from_slice(blob));
+                    held.add(id, || Bytes::copy_from_slice(blob));
                 }
                 value = Value::Stored(&ids);
             }

@@ -11,22 +11,25 @@
 //! * An id names its bytes, so nothing here can be out of date.
 //! * Each state has a *hold*, and so has everything that was taken from it. The files keep what a
 //!   hold needs. A [review](crate::SharedStore::review_values) gives the state a new hold, without
-//!   what was compacted.
+//!   what was compacted, and removes the compacted values from the cache.
 //! * Nothing that reads a file is called under the lock of the store.
 
+mod cached;
+mod held;
 mod stored;
 mod unwritten;
 
 use core::fmt;
-use core::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe};
+use core::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 
 use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 use raft_core::{BlobId, BlobStore, SnapshotError};
 
+pub(crate) use self::held::Held;
 pub(crate) use self::stored::{Pass, StoredValue};
 pub use self::stored::{StoredBlob, ValueError};
 use self::unwritten::Unwritten;
@@ -100,28 +103,6 @@ enum Count {
     Lacked,
 }
 
-/// The values of a state, which stay readable while this exists.
-///
-/// Keys and answers may contain one. It hides its locks, so that they stay safe to unwind, and
-/// clippy takes them for no mutable keys of maps.
-pub(crate) struct Held(Box<dyn AsRef<Arc<Values>> + Send + Sync + RefUnwindSafe + UnwindSafe>);
-
-struct Hold(Arc<Values>, #[expect(dead_code, reason = "its drop ends the hold")] HoldOfFiles);
-
-type HoldOfFiles = AssertUnwindSafe<Box<dyn Send + Sync>>;
-
-impl AsRef<Arc<Values>> for Hold {
-    fn as_ref(&self) -> &Arc<Values> {
-        &self.0
-    }
-}
-
-impl Held {
-    pub(crate) fn values(&self) -> &Arc<Values> {
-        (*self.0).as_ref()
-    }
-}
-
 // A panic leaves at most a blob too many, which no reader can tell.
 impl RefUnwindSafe for Values {}
 
@@ -144,6 +125,9 @@ const SHARD_BYTES: u64 = 32 << 20;
 
 /// With so many unwritten bytes a write is due, unless the cache or the disk is small.
 const BATCH_BYTES: u64 = 32 << 20;
+
+/// Each write makes a file, so even without a cache a write waits for this many bytes.
+const BATCH_BYTES_MIN: u64 = 1 << 20;
 
 /// So many bytes are written at once, which is one file.
 const PART_BYTES: u64 = 2 * BATCH_BYTES;
@@ -172,7 +156,7 @@ impl Values {
         let cache = Cache::with_options(options, Allocated, hasher, lifecycle);
         let (unwritten, unwritten_bytes, writing, reviewing, peers, counts) = Default::default();
         let blocks_apply = AtomicBool::new(false);
-        let due_bytes = BATCH_BYTES.min(cache.capacity() / 8);
+        let due_bytes = (cache.capacity() / 8).clamp(BATCH_BYTES_MIN, BATCH_BYTES);
         Self {
             files,
             cache,
@@ -271,20 +255,22 @@ impl Values {
         self.unwritten_bytes.fetch_sub(garbage, Relaxed);
         let mut waiting = self.unwritten.read().unwrap_or_else(PoisonError::into_inner).list();
         // Watches and backups read the values in the order of their revisions.
-        waiting.sort_unstable_by_key(|(added, _)| *added);
+        waiting.sort_unstable_by_key(|(_, blob)| blob.order());
         let mut waiting = waiting.into_iter().peekable();
         // A part leaves memory before the next is written, for which the disk may have no room.
-        while waiting.peek().is_some() {
-            let (mut numbers, mut blobs, mut bytes) = (Vec::new(), Vec::new(), 0);
-            while let Some((added, blob)) = waiting.next_if(|_| bytes < PART_BYTES) {
-                bytes += as_u64(blob.0.size());
-                numbers.push(added);
-                blobs.push(blob);
+        while let Some(since) = waiting.peek().map(|(_, blob)| blob.holds.first) {
+            let (mut part, mut bytes) = (Vec::new(), 0);
+            while bytes < PART_BYTES
+                && let Some((id, blob)) = waiting.next_if(|(_, blob)| blob.holds.first == since)
+            {
+                bytes += as_u64(id.size());
+                part.push((id, blob));
             }
-            self.files.write(&blobs)?;
-            for ((id, blob), added) in blobs.into_iter().zip(numbers) {
-                self.cache.insert(id, blob);
-                let removed = self.unwritten_mut().remove(id, added);
+            let blobs: Vec<_> = part.iter().map(|(id, blob)| (*id, blob.bytes.clone())).collect();
+            self.files.write(&blobs, since)?;
+            for (id, blob) in part {
+                self.cache.insert(id, blob.bytes.clone());
+                let removed = self.unwritten_mut().remove(id, &blob);
                 self.unwritten_bytes.fetch_sub(removed, Relaxed);
             }
             self.count(Count::WrittenBytes, bytes);
@@ -298,13 +284,19 @@ impl Values {
         let mut missing = (Vec::new(), Vec::new());
         for blob in damaged {
             match self.read_here(blob.id()) {
-                Ok(bytes) => self.replace(blob.id(), bytes),
+                Ok(bytes) => self.replace(blob, bytes),
                 Err(cause) => missing.extend([(blob.clone(), cause)]),
             }
         }
         let mut copies = self.fetch(&missing.0, false).into_iter();
-        let lost = missing.0.iter().zip(missing.1).filter(|_| copies.next().flatten().is_none());
-        lost.map(|(blob, cause)| (blob.clone(), ValueError::new(blob, &cause))).collect()
+        let mut lost = Vec::new();
+        for (blob, cause) in missing.0.iter().zip(missing.1) {
+            match copies.next().flatten() {
+                Some(copy) => self.replace(blob, copy),
+                None => lost.push((blob.clone(), ValueError::new(blob, &cause))),
+            }
+        }
+        lost
     }
 
     /// Reads a blob without a peer and past the cache.
@@ -341,74 +333,46 @@ impl Values {
         self.blocks_apply.fetch_or(is_vital, Relaxed);
         let bytes = self.read_file(id).or_else(|cause| {
             let copies = self.fetch(core::slice::from_ref(blob), is_vital);
-            copies.into_iter().next().flatten().ok_or_else(|| ValueError::new(blob, &cause))
+            let copy = copies.into_iter().next().flatten();
+            let copy = copy.ok_or_else(|| ValueError::new(blob, &cause))?;
+            // On a full disk, copies must not crowd out the commands that would free space.
+            if self.has_room() {
+                self.replace(blob, copy.clone());
+            }
+            Ok::<_, ValueError>(copy)
         });
         self.blocks_apply.fetch_and(!is_vital, Relaxed);
         let bytes = bytes?;
         let is_cached = match purpose {
             Purpose::Get | Purpose::Apply => true,
-            // The parts of the cache do not fill at the same pace.
-            Purpose::List => self.cache.weight() < self.cache.capacity() / 8 * 7,
+            Purpose::List => self.has_cache_room(),
             Purpose::Pass => false,
         };
-        if is_cached {
+        if is_cached && !blob.held().is_retired() {
             self.cache.insert(id, bytes.clone());
         }
         Ok(bytes)
     }
 
-    /// Asks the peers, and keeps the copies that match their ids.
+    /// Asks the peers, and returns the copies that match their ids.
     fn fetch(&self, blobs: &[StoredBlob], is_vital: bool) -> Vec<Option<Bytes>> {
         let peers = self.peers.get().filter(|_| !blobs.is_empty());
         let copies = peers.map(|peers| peers(blobs, is_vital)).unwrap_or_default();
         let check = |(blob, copy): (&StoredBlob, Option<Bytes>)| {
             // The copy is a part of a larger message.
-            let copy = Bytes::copy_from_slice(&copy.filter(|it| blob_id(it) == blob.id())?);
-            self.replace(blob.id(), copy.clone());
-            Some(copy)
+            copy.filter(|copy| blob_id(copy) == blob.id()).map(|copy| Bytes::copy_from_slice(&copy))
         };
         blobs.iter().zip(copies).map(check).collect()
     }
 
-    fn replace(&self, id: BlobId, bytes: Bytes) {
+    fn replace(&self, blob: &StoredBlob, bytes: Bytes) {
         self.count(Count::Repairs, 1);
-        self.add(id, || bytes);
-    }
-
-    pub(crate) fn add(&self, id: BlobId, bytes: impl FnOnce() -> Bytes) {
-        let mut unwritten = self.unwritten_mut();
-        // The count changes under the lock, so that no write can lower it first.
-        self.unwritten_bytes.fetch_add(unwritten.add(id, bytes), Relaxed);
-        drop(unwritten);
-    }
-
-    /// Puts blobs under all holds. Returns the positions of those that no file has intact.
-    pub(crate) fn keep(&self, ids: &[BlobId]) -> Vec<usize> {
-        self.unwritten_mut().keep(ids);
-        self.files.keep(ids)
-    }
-
-    /// Whether a blob has no intact copy, and does not wait for its file either.
-    pub(crate) fn lacks(&self, id: BlobId) -> bool {
-        // A write may end between the two questions, so their order matters.
-        self.unwritten(id).is_none() && !self.files.keep(&[id]).is_empty()
-    }
-
-    /// Counts a blob of a loaded snapshot if it has no copy.
-    pub(crate) fn count_if_lacking(&self, id: BlobId) {
-        self.count(Count::Lacked, self.lacks(id).into());
+        blob.held().add(blob.id(), || bytes);
     }
 
     /// Whether no command of the next batch has to [`make_room`](Self::make_room).
-    pub(crate) fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         self.unwritten_bytes() < QUICK_BYTES_MAX
-    }
-
-    pub(crate) fn hold(self: &Arc<Self>) -> Arc<Held> {
-        let of_files = AssertUnwindSafe(self.files.hold());
-        let held = Arc::new(Held(Box::new(Hold(Arc::clone(self), of_files))));
-        self.unwritten_mut().note_hold(&held);
-        held
     }
 
     fn unwritten_bytes(&self) -> u64 {
@@ -427,11 +391,5 @@ impl Values {
 impl fmt::Debug for Values {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.stats().fmt(formatter)
-    }
-}
-
-impl fmt::Debug for Held {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.values().fmt(formatter)
     }
 }

@@ -190,11 +190,7 @@ impl SnapshotManager {
         disk: Arc<dyn Disk>,
         directory: impl Into<PathBuf>,
     ) -> Result<Self, SnapshotError> {
-        let directory: PathBuf = directory.into();
-        let blobs = Arc::new(Blobs::new(Arc::clone(&disk), directory.clone()));
-        let (compression, names, state, log_bytes_written, activity) = Default::default();
-        let manager =
-            Self { disk, directory, compression, blobs, names, state, log_bytes_written, activity };
+        let manager = Self::empty(disk, directory.into());
         manager.create_directory()?;
         let files = manager.list()?;
         for damage in files.iter().filter_map(|path| manager.blobs.load(path).err()) {
@@ -215,6 +211,13 @@ impl SnapshotManager {
         }
         manager.remove_leftovers()?;
         Ok(manager)
+    }
+
+    /// Creates a manager that hasn't looked at its directory.
+    fn empty(disk: Arc<dyn Disk>, directory: PathBuf) -> Self {
+        let blobs = Arc::new(Blobs::new(Arc::clone(&disk), directory.clone()));
+        let (compression, names, state, log_bytes_written, activity) = Default::default();
+        Self { disk, directory, compression, blobs, names, state, log_bytes_written, activity }
     }
 
     /// Creates a manager that keeps snapshots in memory, for nodes without a disk.

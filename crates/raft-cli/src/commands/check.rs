@@ -17,7 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::client::{Client, Connection};
 use crate::commands::lease::keep_alive::StopSignals;
-use crate::commands::maintenance::defragment;
+use crate::commands::maintenance::{DEFRAG_TIMEOUT, defragment};
 use crate::error::CliError;
 use crate::output::quote::shell_word;
 use crate::output::{Report, print_line};
@@ -295,6 +295,7 @@ impl Plan {
             for endpoint in client.endpoints() {
                 print_line(&format!("Defragmenting {:?}", endpoint.to_string()))?;
                 let one = client.with_endpoints(vec![endpoint.clone()]);
+                let one = one.with_default_timeout(DEFRAG_TIMEOUT);
                 one.change(async |to: Connection| defragment(to).await).await?;
                 print_line(&format!("Defragmented {:?}", endpoint.to_string()))?;
             }

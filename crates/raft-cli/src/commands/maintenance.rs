@@ -1,5 +1,7 @@
 //! `alarm`, `defrag` and `downgrade`: etcd's commands for the maintenance of a running cluster.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use raft_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_api::etcdserverpb::downgrade_request::DowngradeAction;
@@ -80,14 +82,19 @@ async fn disarm(to: Connection, alarm: AlarmMember) -> Result<AlarmResponse, Sta
     to.maintenance().alarm(request).await.map(Response::into_inner)
 }
 
+/// How long to wait for one member. The usual few seconds would start the next member while this
+/// one is still rewriting its files.
+pub(crate) const DEFRAG_TIMEOUT: Duration = Duration::from_hours(1);
+
 /// Runs `defrag`.
 pub(crate) async fn defrag(client: &Client, args: &DefragArgs) -> Result<Report, CliError> {
     let Targets { client, mut problems } = current_targets(client, args.cluster).await?;
     let mut lines = Vec::new();
     // The endpoints are defragmented one at a time, because a member of etcd does not answer
-    // meanwhile.
+    // meanwhile, and a member of raftd is slower.
     for endpoint in client.endpoints() {
-        let one = client.with_endpoints(vec![endpoint.clone()]);
+        let one =
+            client.with_endpoints(vec![endpoint.clone()]).with_default_timeout(DEFRAG_TIMEOUT);
         for EndpointResult { endpoint, result, took } in one.each(defragment).await {
             match result {
                 Ok(()) => lines.push(format!(

@@ -1,12 +1,13 @@
 //! Blobs: large parts of a snapshot that a node stores once and that later snapshots only name.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
 
-use super::{SnapshotError, SnapshotSource};
+use super::{HoldNumber, SnapshotError, SnapshotSource};
 
 /// Identifies a [`Blob`] by its content, using the first 160 bits of its BLAKE3 hash and its
 /// length.
@@ -119,8 +120,8 @@ impl fmt::Debug for Blob {
 /// The files in which a node has the blobs of a group, for a state machine that does not keep them
 /// in memory. Any method may wait for the disk.
 ///
-/// A blob stays while a snapshot names it, or while a [`hold`](Self::hold) exists from before it
-/// was last written or [kept](Self::keep). No hold outlasts its process.
+/// A blob stays while a snapshot names it, or while a [`hold`](Self::hold) exists under which it
+/// was written or [kept](Self::keep). No hold outlasts its process.
 #[doc(hidden)]
 pub trait BlobStore: Send + Sync {
     /// The verified bytes of a blob. An error names file and offset.
@@ -129,19 +130,20 @@ pub trait BlobStore: Send + Sync {
     /// Lets the disk begin to read these blobs.
     fn read_soon(&self, ids: &[BlobId]);
 
-    /// Makes blobs durable, unless an intact copy is. The caller has computed their ids.
-    fn write(&self, blobs: &[(BlobId, Bytes)]) -> Result<(), SnapshotError>;
+    /// Makes blobs durable, unless an intact copy is, and [keeps](Self::keep) them. The caller has
+    /// computed their ids.
+    fn write(&self, blobs: &[(BlobId, Bytes)], since: HoldNumber) -> Result<(), SnapshotError>;
 
-    /// Keeps what is written or kept from now on, until the result is dropped.
-    fn hold(&self) -> Box<dyn Send + Sync>;
+    /// Creates a hold with the next number. It exists until the result is dropped.
+    fn hold(&self) -> Arc<HoldNumber>;
 
-    /// Puts blobs under all present holds. Returns the positions of those that are missing or have
-    /// failed a read.
-    fn keep(&self, ids: &[BlobId]) -> Vec<usize>;
+    /// Puts blobs under all holds from `since` to the newest one. Returns the positions of those
+    /// that are missing or have failed a read.
+    fn keep(&self, ids: &[BlobId], since: HoldNumber) -> Vec<usize>;
 
-    /// Reads the next file in turn, and those that show damage. Returns the size of the former, and
-    /// the first damage.
-    fn scrub(&self) -> (u64, Option<SnapshotError>);
+    /// Reads the next files in turn until it has read at least `bytes`, and also the files that
+    /// show damage. Returns the size of the former, and the first damage.
+    fn scrub(&self, bytes: u64) -> (u64, Option<SnapshotError>);
 
     /// How often a blob that counted as intact has failed a read.
     fn failures(&self) -> u64;

@@ -35,29 +35,42 @@ impl SharedStore {
         Stored { bytes, blobs }
     }
 
-    /// Lets the files drop what was compacted, once the readers of today have ended. Returns the
-    /// blobs of which they have no intact copy. Commands are applied meanwhile.
+    /// Removes what was compacted from the cache, and lets the files drop it once its readers have
+    /// ended. Returns the blobs of which the files have no intact copy. Commands are applied
+    /// meanwhile.
     pub fn review_values(&self) -> Vec<StoredBlob> {
         let Some(values) = self.values() else { return Vec::new() };
         let _alone = values.reviewing.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = values.cached_ids();
         // The hold comes first, so that it covers each value that the frozen state lacks.
-        let (held, frozen) = (values.hold(), self.read().mvcc().clone());
+        let (new, frozen) = (values.hold(), self.read().mvcc().clone());
+        let Some(old) = &frozen.held else { return Vec::new() };
         let mut lacking = Vec::new();
-        frozen.keep_blobs(values, |version, id| {
-            if values.lacks(id) {
-                lacking.push(
-                    StoredValue { version: version.clone(), held: Arc::clone(&held) }.blob(id),
-                );
+        frozen.keep_blobs(|version, id| {
+            if old.lacks(id) {
+                lacking
+                    .push(StoredValue { version: version.clone(), held: Arc::clone(old) }.blob(id));
             }
         });
         let mut store = self.write();
         let present = &mut store.mvcc_mut().held;
-        // A snapshot may have replaced the state, with values that this hold does not cover.
-        if present.as_ref().map(Arc::as_ptr) == frozen.held.as_ref().map(Arc::as_ptr) {
-            *present = Some(held);
+        // A snapshot may have replaced the state before or after it was frozen. The new hold does
+        // not cover the values of that snapshot.
+        let is_same_state = present.as_ref().is_some_and(|present| Arc::ptr_eq(present, old));
+        if is_same_state && old.number() < new.number() {
+            *present = Some(new);
+            old.retire();
         }
         drop(store);
+        values.evict_unused(cached, &frozen);
         lacking
+    }
+
+    /// Reads the values that the cache is missing, if the whole store fits into the cache.
+    pub fn warm_cache(&self) {
+        let Some(values) = self.values() else { return };
+        let frozen = self.read().mvcc().clone();
+        values.warm(&frozen);
     }
 
     /// A blob for a peer, which has it in the value that a revision gave to a key.
@@ -149,39 +162,41 @@ impl SharedStore {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicU32;
     use std::sync::{Mutex, Weak};
 
-    use raft_core::{BlobStore, EntryId, SnapshotError, StateMachine as _};
+    use raft_core::{BlobStore, EntryId, HoldNumber, SnapshotError, StateMachine as _};
 
     use super::*;
     use crate::{Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest};
 
     /// Files without blobs and without room, which know their holds.
     #[derive(Clone, Default)]
-    struct Holds(Arc<Mutex<Vec<Weak<()>>>>);
+    struct Holds(Arc<Mutex<Vec<Weak<HoldNumber>>>>);
 
     impl BlobStore for Holds {
-        fn hold(&self) -> Box<dyn Send + Sync> {
-            let hold = Arc::new(());
+        fn hold(&self) -> Arc<HoldNumber> {
+            static NEXT: AtomicU32 = AtomicU32::new(1);
+            let hold = Arc::new(HoldNumber(NEXT.fetch_add(1, Ordering::Relaxed)));
             self.0.lock().unwrap().push(Arc::downgrade(&hold));
             // Another review gets the time to begin.
             (0..20).for_each(|_| std::thread::yield_now());
-            Box::new(hold)
+            hold
         }
 
         fn read(&self, _: BlobId) -> Result<Bytes, SnapshotError> {
             Err(SnapshotError::Gone)
         }
 
-        fn write(&self, _: &[(BlobId, Bytes)]) -> Result<(), SnapshotError> {
+        fn write(&self, _: &[(BlobId, Bytes)], _: HoldNumber) -> Result<(), SnapshotError> {
             Err(SnapshotError::io("the disk is full"))
         }
 
-        fn keep(&self, _: &[BlobId]) -> Vec<usize> {
+        fn keep(&self, _: &[BlobId], _: HoldNumber) -> Vec<usize> {
             Vec::new()
         }
 
-        fn scrub(&self) -> (u64, Option<SnapshotError>) {
+        fn scrub(&self, _: u64) -> (u64, Option<SnapshotError>) {
             (0, None)
         }
 

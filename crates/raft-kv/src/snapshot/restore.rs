@@ -24,8 +24,8 @@ pub(crate) fn restore(
     source: &mut dyn SnapshotSource,
     empty: Mvcc,
 ) -> Result<(Mvcc, AuthStore, Leases), SnapshotError> {
-    let values = empty.values().cloned();
-    let mut stream = Stream { source, chunk: Bytes::new(), at: 0, has_blobs: values.is_none() };
+    let held = empty.held.clone();
+    let mut stream = Stream { source, chunk: Bytes::new(), at: 0, has_blobs: held.is_none() };
     let Header { revision, compacted, auth, mut leases } = read_header(&mut stream)?;
 
     let mut restored = Restored {
@@ -47,9 +47,10 @@ pub(crate) fn restore(
     let mut mvcc = restored.end(&mut stream)?;
     // The tombstones at the compacted revision must not make a restored store full.
     mvcc.reclaim(usize::MAX);
-    if let Some(values) = values {
+    if let Some(held) = held {
+        held.values().warm(&mvcc);
         // The snapshot keeps the blobs only while it is read. A review finds the missing ones.
-        mvcc.keep_blobs(&values, |_, id| values.count_if_lacking(id));
+        mvcc.keep_blobs(|_, id| held.count_if_lacking(id));
     }
     if mvcc.attached().any(|(key, lease)| !leases.attach(lease, key)) {
         return Err(stream.malformed("a key is attached to a lease that does not exist"));

@@ -78,6 +78,10 @@ impl StoredBlob {
         self.id
     }
 
+    pub(super) fn held(&self) -> &Held {
+        &self.value.held
+    }
+
     /// The key of its value.
     pub fn key(&self) -> &[u8] {
         self.value.version.key()

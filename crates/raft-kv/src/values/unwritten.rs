@@ -1,29 +1,27 @@
-//! The blobs that wait for a file. As in the files, each stays while a hold from before its last
-//! use exists. So a compaction frees them even while the disk takes nothing.
+//! The blobs that wait for a file. As in the files, each stays while a hold in its span exists. So
+//! a compaction frees them even while the disk takes nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use raft_core::BlobId;
+use raft_core::{BlobId, HoldNumber, HoldSpan, Holds};
 
-use super::Held;
 use crate::mvcc::as_u64;
 
 #[derive(Default)]
 pub(super) struct Unwritten {
     blobs: BTreeMap<BlobId, Waiting>,
-    /// Additions and holds are numbered in one sequence, of which this is the last number.
-    last: u64,
-    holds: Vec<(u64, Weak<Held>)>,
+    /// The number of additions so far.
+    additions: u64,
+    pub(super) holds: Holds,
 }
 
-struct Waiting {
-    bytes: Bytes,
+#[derive(Clone)]
+pub(super) struct Waiting {
+    pub(super) bytes: Bytes,
     /// The number of its last addition.
     added: u64,
-    /// The last number when it was added or kept.
-    used: u64,
+    pub(super) holds: HoldSpan,
 }
 
 impl Unwritten {
@@ -31,50 +29,52 @@ impl Unwritten {
         Some(self.blobs.get(&id)?.bytes.clone())
     }
 
-    /// Returns the new bytes.
-    pub(super) fn add(&mut self, id: BlobId, bytes: impl FnOnce() -> Bytes) -> u64 {
-        let (before, number) = (self.blobs.len(), self.next());
-        let new = || Waiting { bytes: bytes(), added: number, used: number };
-        let waiting = self.blobs.entry(id).or_insert_with(new);
-        (waiting.added, waiting.used) = (number, number);
+    /// Adds a blob under the holds from `since` on. Returns the new bytes.
+    pub(super) fn add(
+        &mut self,
+        id: BlobId,
+        since: HoldNumber,
+        bytes: impl FnOnce() -> Bytes,
+    ) -> u64 {
+        self.additions += 1;
+        let (before, added, holds) = (self.blobs.len(), self.additions, self.holds.since(since));
+        let waiting =
+            self.blobs.entry(id).or_insert_with(|| Waiting { bytes: bytes(), added, holds });
+        (waiting.added, waiting.holds) = (added, waiting.holds.join(holds));
         as_u64((self.blobs.len() - before) * id.size())
     }
 
-    pub(super) fn note_hold(&mut self, hold: &Arc<Held>) {
-        let number = self.next();
-        self.holds.retain(|(_, hold)| hold.strong_count() > 0);
-        self.holds.push((number, Arc::downgrade(hold)));
-    }
-
-    /// Puts blobs under all holds.
-    pub(super) fn keep(&mut self, ids: &[BlobId]) {
+    /// Puts blobs under the holds from `since` on.
+    pub(super) fn keep(&mut self, ids: &[BlobId], since: HoldNumber) {
+        let holds = self.holds.since(since);
         for id in ids {
-            self.blobs.entry(*id).and_modify(|waiting| waiting.used = self.last);
+            self.blobs.entry(*id).and_modify(|waiting| waiting.holds = waiting.holds.join(holds));
         }
     }
 
     /// Drops the blobs that no hold needs, and returns their bytes.
     pub(super) fn drop_garbage(&mut self) -> u64 {
-        let oldest = self.holds.iter().find(|(_, hold)| hold.strong_count() > 0);
-        let oldest = oldest.map_or(u64::MAX, |(number, _)| *number);
-        let garbage = self.blobs.extract_if(.., |_, waiting| waiting.used < oldest);
+        let holds = self.holds.existing();
+        let garbage = self.blobs.extract_if(.., |_, waiting| !waiting.holds.contains_any(&holds));
         garbage.map(|(id, _)| as_u64(id.size())).sum()
     }
 
-    /// All blobs, each with the number of its addition.
-    pub(super) fn list(&self) -> Vec<(u64, (BlobId, Bytes))> {
-        self.blobs.iter().map(|(id, it)| (it.added, (*id, it.bytes.clone()))).collect()
+    /// All blobs, in no useful order.
+    pub(super) fn list(&self) -> Vec<(BlobId, Waiting)> {
+        self.blobs.iter().map(|(id, waiting)| (*id, waiting.clone())).collect()
     }
 
-    /// Drops a blob that was written, and returns its bytes. One that was added again stays,
-    /// because the files may have put it under an earlier hold.
-    pub(super) fn remove(&mut self, id: BlobId, added: u64) -> u64 {
-        let is_same = self.blobs.get(&id).is_some_and(|waiting| waiting.added == added);
+    /// Drops a blob that was written, and returns its bytes. If the blob was added again or came
+    /// under an older hold during the write, it stays, because the files don't know of that use.
+    pub(super) fn remove(&mut self, id: BlobId, written: &Waiting) -> u64 {
+        let is_same = self.blobs.get(&id).is_some_and(|now| now.order() == written.order());
         is_same.then(|| self.blobs.remove(&id)).map_or(0, |_| as_u64(id.size()))
     }
+}
 
-    const fn next(&mut self) -> u64 {
-        self.last += 1;
-        self.last
+impl Waiting {
+    /// Sorts blobs by their first hold, and then by their age.
+    pub(super) const fn order(&self) -> (HoldNumber, u64) {
+        (self.holds.first, self.added)
     }
 }

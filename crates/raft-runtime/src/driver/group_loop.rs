@@ -481,7 +481,7 @@ impl GroupLoop {
                 ApplyJob::Restore(restore) => self.application.submit_restore(restore),
             }
         }
-        if let Some(fetch) = self.node.take_fetch() {
+        if let Some(fetch) = self.take_due_fetch() {
             let (from, last_included) = (fetch.from(), fetch.snapshot().last_included);
             self.shared.event_log.record_once(Event::SnapshotFetched { from, last_included });
             self.watch.catch_up.fetches(self.clock.now(), from, fetch.snapshot());

@@ -116,6 +116,10 @@ const FAILING_MAX: Duration = Duration::from_secs(10);
 /// A leader that has not repeated its offer in this time sends entries instead.
 const OFFER_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
+/// The longest pause after a failed fetch. It's shorter than [`OFFER_INTERVAL_MAX`], so that the
+/// failure isn't forgotten during the pause.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3);
+
 /// A new leader has kept no entries for the node, so only its third snapshot is a trouble.
 const SPENT_MAX: u32 = 2;
 
@@ -159,6 +163,18 @@ impl Tracker {
         } else {
             fetch.failure = Some(failure);
         }
+    }
+
+    /// Whether it's too early to retry a fetch from `leader`, who repeats its offer with every
+    /// heartbeat. The pause is as long as the fetch has been without progress, so it doubles with
+    /// each failure, and a transfer that was merely interrupted resumes immediately.
+    pub(crate) fn is_retry_early(&self, now: Time, leader: NodeId) -> bool {
+        let is_same_leader =
+            |behind: &&Behind| behind.spent.is_some_and(|(last, _)| last == leader);
+        let behind = self.behind.as_deref().filter(is_same_leader);
+        let Some(fetch) = behind.and_then(|behind| behind.fetch.as_ref()) else { return false };
+        let Some(ended_at) = fetch.ended_at else { return false };
+        now.since(ended_at) < ended_at.since(fetch.moved_at).min(RETRY_PAUSE_MAX)
     }
 
     /// Takes the last entry that is applied, and a function that finds the progress of a fetch.

@@ -34,6 +34,11 @@ pub trait Health: Send + Sync + 'static {
         false
     }
 
+    /// Describes the values that this member has lost and not yet repaired, if there are any.
+    fn lost_values(&self) -> Option<String> {
+        None
+    }
+
     /// Alarms that are raised on any member.
     fn alarms(&self) -> BTreeSet<Alarm>;
 
@@ -141,6 +146,10 @@ impl Health for Api {
 
     fn awaits_vote(&self) -> bool {
         self.0.raft.awaits_vote()
+    }
+
+    fn lost_values(&self) -> Option<String> {
+        self.0.lost_values()
     }
 
     fn alarms(&self) -> BTreeSet<Alarm> {

@@ -28,6 +28,11 @@ use crate::store::overtaken::{UntilOvertaken, overtaken};
 use crate::store::protobuf::{self, unanswered};
 use crate::store::turns::Work;
 
+/// Whether this is the read that `endpoint health` makes. `etcdctl` 3.4 makes no other call.
+fn is_health_check(request: &pb::RangeRequest) -> bool {
+    request.key == "health" && request.range_end.is_empty() && !request.serializable
+}
+
 impl Api {
     /// Waits until the local store may answer a read.
     pub(super) async fn wait_until_readable(&self, is_serializable: bool) -> Result<(), Status> {
@@ -125,6 +130,11 @@ impl Api {
         report.request_bytes = request.key.len() + request.range_end.len();
         protobuf::range(request).validate().map_err(|error| protobuf::refused(&error))?;
         self.wait_until_readable(request.serializable).await?;
+        if is_health_check(request)
+            && let Some(lost) = self.0.lost_values()
+        {
+            return Err(Status::unavailable(format!("etcdserver: {lost}")));
+        }
         report.cost = self.0.store.range_cost(&protobuf::range(request));
         let began = Instant::now();
         let read = if report.cost.is_short() {

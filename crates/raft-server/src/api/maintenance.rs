@@ -1,5 +1,7 @@
 //! The Maintenance service: Status, backups, and what needs no work in a store like this one.
 
+use std::sync::Arc;
+
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::alarm_request::AlarmAction;
@@ -14,7 +16,8 @@ use super::backup::{self, BackupFormat, BackupStream};
 use crate::auth::{Caller, Opener};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION, PRODUCT_VERSION};
 use crate::member::corruption_check::{HASH_OF_IDS, hash};
-use crate::member::trouble;
+use crate::member::incremental_snapshots::erase_deleted_values;
+use crate::member::{Member, trouble};
 
 #[async_trait]
 impl Maintenance for Api {
@@ -112,9 +115,7 @@ impl Maintenance for Api {
             raft.compact_log();
         }
         if self.0.config.has_incremental_snapshots {
-            tokio::spawn(crate::member::incremental_snapshots::erase_deleted_values(
-                std::sync::Arc::clone(&self.0),
-            ));
+            defragment_files(&self.0).await?;
         }
         // The answer of etcd has no header.
         Ok(Response::new(pb::DefragmentResponse { header: None }))
@@ -179,4 +180,18 @@ impl Maintenance for Api {
         let header = self.0.header(self.0.store.revision());
         Ok(Response::new(pb::DowngradeResponse { header, version: CLUSTER_VERSION.to_owned() }))
     }
+}
+
+/// Erases the deleted values, and returns when that is done. As with etcd, `defrag --cluster`
+/// therefore works on one member at a time, and the work goes on if the caller gives up.
+async fn defragment_files(member: &Arc<Member>) -> Result<(), Status> {
+    let erasing = tokio::spawn(erase_deleted_values(Arc::clone(member)));
+    // The work waits for a quorum without a time limit, but the caller should learn of that.
+    member.log.linearizable().await?;
+    if erasing.await.unwrap_or(false) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(
+        "etcdserver: defrag could not erase all of the deleted values; see the member's log",
+    ))
 }

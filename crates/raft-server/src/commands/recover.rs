@@ -416,9 +416,17 @@ pub struct CommandOutput {
 fn survey(directory: &Path) -> Result<CommandOutput, RecoverError> {
     refuse_running(directory)?;
     let report = survey_directory(directory)?;
-    let summary = match &report.log {
+    let facts = match &report.log {
         Ok(log) => output::facts(&report, log),
         Err(damage) => format!("unreadable: {damage}"),
+    };
+    let summary = match replay::count_damaged_values(directory, &report) {
+        Ok(0) => facts,
+        Ok(count) => format!(
+            "{facts}; corrupted values: {count}; see \
+             docs/server/repair.md#corrupted-values-during-a-recovery"
+        ),
+        Err(error) => format!("{facts}; unreadable snapshot: {error}"),
     };
     _ = writeln!(io::stderr(), "raftd recover: {}: {summary}", directory.display());
     Ok(CommandOutput { out: report.encode(), status: 0 })

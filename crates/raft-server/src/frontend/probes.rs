@@ -87,6 +87,10 @@ impl<H: Health> Operations<H> {
         if !is_serializable && !self.health.has_leader() {
             return Err("RAFT NO LEADER".to_owned());
         }
+        // The serializable form is a liveness probe, and a restart doesn't bring values back.
+        if !is_serializable && !excluded.contains(Check::DataCorruption.name()) {
+            self.health.lost_values().map_or(Ok(()), Err)?;
+        }
         let check = if is_serializable { Check::SerializableRead } else { Check::LinearizableRead };
         self.run(check).await.map_err(|error| format!("RANGE ERROR:{error}"))
     }
@@ -124,7 +128,8 @@ impl<H: Health> Operations<H> {
             Check::NonLearner if self.health.is_learner() => {
                 Err("this member is a learner".to_owned())
             }
-            Check::DataCorruption | Check::NonLearner => Ok(()),
+            Check::DataCorruption => self.health.lost_values().map_or(Ok(()), Err),
+            Check::NonLearner => Ok(()),
             // Fail at once: the read itself would wait for a leader until its time limit.
             Check::LinearizableRead if !self.health.has_leader() => {
                 Err(EtcdError::NoLeader.text().to_owned())

@@ -2,8 +2,9 @@
 //! of compacted ones, searches for damage, and repairs it.
 
 pub(crate) mod peers;
+mod repair;
+mod scrub;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,12 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_core::BlobStore;
-use raft_kv::{SharedStore, ValueError, Values};
+use raft_kv::{SharedStore, Values};
 use raft_runtime::{SnapshotError, SnapshotSource};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::member::Member;
 use crate::member::self_join::Doorkeeper;
@@ -85,6 +86,8 @@ pub(crate) struct ValueFiles {
     reviewed: AtomicI64,
     /// The blobs that have no good copy here, as of the last attempt to repair them.
     pub(crate) damaged: AtomicU64,
+    /// The count of [`ValueStats::lacked`](raft_kv::ValueStats) that `damaged` accounts for.
+    reviewed_lacked: AtomicU64,
     /// How often the last damage has gone. The newest snapshot may still name a lost value then,
     /// which the store has compacted since.
     pub(super) mended: AtomicU64,
@@ -94,38 +97,38 @@ pub(crate) struct ValueFiles {
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A scrub pauses this long after each file, and for as long as the file takes at this rate.
-const SCRUB_PAUSE: Duration = Duration::from_secs(10);
-const SCRUB_BYTES_PER_SECOND: u64 = 2 << 20;
-
 /// A pass over all versions is followed by a pause of this many times its length.
 pub(super) const PAUSE_FACTOR: u32 = 20;
-
-/// A repair that has failed waits at least this long, and is logged again after the second time.
-const REPAIR_PAUSE: Duration = Duration::from_secs(5);
-const LOG_INTERVAL: Duration = Duration::from_mins(1);
-
-/// A repair asks for this many blobs at once: 64 MiB at most.
-const REPAIRED_AT_ONCE: usize = 64;
-
-/// The log names each value without a good copy once, and this many each time.
-const REPEATED_MAX: usize = 10;
-
-/// One attempt to repair names at most this many, and leaves the others to the next.
-const NAMED_MAX: usize = 10_000;
 
 impl ValueFiles {
     /// What is wrong with the files. The log names the keys, which not every client may know.
     pub(crate) fn troubles(&self) -> impl Iterator<Item = String> {
-        let damaged = Some(self.damaged.load(Ordering::Relaxed)).filter(|count| *count > 0);
-        let damaged = damaged.map(|count| {
-            format!(
-                "corrupted values for which no intact copy has been found yet: {count}; start any \
-                 stopped members, then restart this one; see docs/server/repair.md#corrupted-values"
-            )
-        });
+        let damaged = describe_losses(self.damaged.load(Ordering::Relaxed));
         damaged.into_iter().chain(self.write_error.lock().clone())
     }
+
+    /// The blobs that a loaded snapshot is missing, until a review has added them to `damaged`.
+    fn unreviewed_losses(&self, values: &Values) -> u64 {
+        values.stats().lacked.saturating_sub(self.reviewed_lacked.load(Ordering::SeqCst))
+    }
+}
+
+impl Member {
+    /// Describes the values that this member can't read, if it knows of any.
+    pub(crate) fn lost_values(&self) -> Option<String> {
+        // A review sets `damaged` first, so reading in the opposite order can't miss a loss.
+        let unreviewed = self.value_files.unreviewed_losses(self.store.values()?);
+        describe_losses(unreviewed.max(self.value_files.damaged.load(Ordering::SeqCst)))
+    }
+}
+
+fn describe_losses(count: u64) -> Option<String> {
+    (count > 0).then(|| {
+        format!(
+            "corrupted values for which no intact copy has been found yet: {count}; start any \
+             stopped members, then restart this one; see docs/server/repair.md#corrupted-values"
+        )
+    })
 }
 
 /// Runs work that waits for the disk. Its panic stops the member, as that of any task does.
@@ -184,94 +187,26 @@ pub(super) async fn release(store: SharedStore) {
     .await;
 }
 
-/// Reads all files slowly, and replaces what any read has found damaged.
+/// Searches the files for damage, and repairs what any read has found damaged.
 pub(crate) async fn mend(member: Arc<Member>, values: Arc<Values>) {
-    // Files may have been lost while the member was down.
-    let (mut scrub_at, mut repair_at) = (Instant::now() + SCRUB_PAUSE, Some(Instant::now()));
-    let (mut known, mut repaired, mut logged_at, mut lacked) = (0, 0, None, 0);
-    let seen = Arc::new(Mutex::new(BTreeSet::new()));
-    loop {
-        let own = Arc::clone(&values);
-        let is_scrub_due = Instant::now() >= scrub_at;
-        // A failed read makes the scrub look at the rest of that file.
-        let (failures, scrubbed) = on_thread(move || {
-            let files = own.files();
-            let scrubbed = (is_scrub_due || files.failures() != known).then(|| files.scrub());
-            (if scrubbed.is_some() { files.failures() } else { known }, scrubbed)
-        })
-        .await;
-        if let Some((bytes, damage)) = scrubbed {
-            member.metrics.scrubbed_bytes.add(bytes);
-            let pause = Duration::from_secs(bytes / SCRUB_BYTES_PER_SECOND);
-            scrub_at = Instant::now() + SCRUB_PAUSE + pause;
-            if std::mem::replace(&mut known, failures) != failures {
-                let error = damage.map(|it| it.to_string());
-                tracing::warn!(error, "a value file is corrupted; check the disk");
-                repair_at = Some(Instant::now());
-            }
-        }
-        if repair_at.is_some_and(|at| Instant::now() >= at) {
-            let (began, store, own) = (Instant::now(), member.store.clone(), Arc::clone(&values));
-            let (seen, lacked_now) = (Arc::clone(&seen), values.stats().lacked);
-            let (count, named) = on_thread(move || repair(&store, &own, &mut seen.lock())).await;
-            let before = member.value_files.damaged.swap(count, Ordering::Relaxed);
-            let has_lacked = std::mem::replace(&mut lacked, lacked_now) != lacked_now;
-            let is_mended = count == 0 && (before > 0 || has_lacked);
-            member.value_files.mended.fetch_add(is_mended.into(), Ordering::Relaxed);
-            let is_news = before != count || named.len() > REPEATED_MAX;
-            if is_news || logged_at.is_none_or(|at: Instant| at.elapsed() > LOG_INTERVAL) {
-                logged_at = Some(Instant::now());
-                for line in
-                    named.iter().map(ValueError::to_string).chain(member.value_files.troubles())
-                {
-                    tracing::error!("{line}");
-                }
-            }
-            let pause = (began.elapsed() * PAUSE_FACTOR).clamp(REPAIR_PAUSE, LOG_INTERVAL);
-            repair_at = (count > 0).then(|| Instant::now() + pause);
-        }
-        // Requests get copies too, which no review finds missing.
-        let (repairs, own) = (values.stats().repairs, Arc::clone(&values));
-        if repairs > repaired && on_thread(move || own.write()).await.is_ok() {
-            tracing::info!(count = repairs - repaired, "repaired corrupted values");
-            repaired = repairs;
-        }
-        sleep(CHECK_INTERVAL).await;
-    }
-}
-
-/// Returns the number of blobs that are still damaged, and the errors for the log. `seen` has the
-/// versions that the log has named.
-fn repair(
-    store: &SharedStore,
-    values: &Values,
-    seen: &mut BTreeSet<(i64, Vec<u8>)>,
-) -> (u64, Vec<ValueError>) {
-    let (damaged, mut left, mut named) = (store.review_values(), 0, Vec::new());
-    for blobs in damaged.chunks(REPAIRED_AT_ONCE) {
-        if values.make_room().is_err() {
-            // The task that writes reports this.
-            return (damaged.len() as u64, named);
-        }
-        for (blob, error) in values.repair(blobs) {
-            let is_new =
-                named.len() < NAMED_MAX && seen.insert((blob.revision(), blob.key().to_vec()));
-            named.extend((is_new || left < REPEATED_MAX).then_some(error));
-            left += 1;
-        }
-    }
-    if left == 0 {
-        seen.clear();
-    }
-    (left as u64, named)
+    let file_bytes = || member.raft.metrics().snapshots().blob_file_bytes;
+    let note_read = |bytes| member.metrics.scrubbed_bytes.add(bytes);
+    tokio::join!(
+        scrub::run(&member.store, &values, file_bytes, note_read),
+        repair::run(&member, &values)
+    );
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use raft_core::HoldNumber;
     use raft_kv::{Command, PutRequest, RequestOp, TxnRequest};
     use raft_runtime::application::BlobId;
-    use raft_runtime::{EntryId, StateMachine as _};
+    use raft_runtime::{EntryId, GroupId, StateMachine as _};
 
+    use super::repair::{REPEATED_MAX, repair};
     use super::*;
     use crate::member::state_machine::Machine;
 
@@ -280,7 +215,7 @@ mod tests {
     struct Full(AtomicU64);
 
     impl BlobStore for Full {
-        fn write(&self, _: &[(BlobId, Bytes)]) -> Result<(), SnapshotError> {
+        fn write(&self, _: &[(BlobId, Bytes)], _: HoldNumber) -> Result<(), SnapshotError> {
             let is_full = self.0.fetch_add(1, Ordering::Relaxed) < 7;
             if is_full { Err(SnapshotError::io("the disk is full")) } else { Ok(()) }
         }
@@ -289,15 +224,15 @@ mod tests {
             Err(SnapshotError::Gone)
         }
 
-        fn hold(&self) -> Box<dyn Send + Sync> {
-            Box::new(())
+        fn hold(&self) -> Arc<HoldNumber> {
+            Arc::default()
         }
 
-        fn keep(&self, ids: &[BlobId]) -> Vec<usize> {
+        fn keep(&self, ids: &[BlobId], _: HoldNumber) -> Vec<usize> {
             (0..ids.len()).collect()
         }
 
-        fn scrub(&self) -> (u64, Option<SnapshotError>) {
+        fn scrub(&self, _: u64) -> (u64, Option<SnapshotError>) {
             (0, None)
         }
 
@@ -337,9 +272,36 @@ mod tests {
         let (values, mut seen) = (machine.store.values().unwrap(), BTreeSet::new());
         while values.write().is_err() {}
         for expected in [30, REPEATED_MAX] {
-            let (count, named) = repair(&machine.store, values, &mut seen);
-            assert_eq!((count, named.len()), (30, expected));
+            let outcome = repair(values, &machine.store.review_values(), &mut seen);
+            assert_eq!((outcome.left, outcome.errors.len()), (30, expected));
         }
+    }
+
+    #[test]
+    fn a_stalled_backup_keeps_its_own_values_and_no_later_ones() {
+        let manager = raft_storage::SnapshotManager::in_memory();
+        let values = Arc::new(Values::new(manager.blob_store(GroupId::ZERO, 0), 0));
+        let (mut machine, mut stalled) = (Machine::keeping(Some(&values)), None);
+        for round in 0..20 {
+            let value = &[round; 10_000];
+            let put = Command::Put(PutRequest { key: b"k", value, ..PutRequest::default() });
+            machine.apply(EntryId::ZERO, &put.encode()).unwrap();
+            stalled.get_or_insert_with(|| machine.snapshot().unwrap());
+            machine.apply(EntryId::ZERO, &raft_kv::forget(machine.store.revision())).unwrap();
+            values.write().unwrap();
+            assert!(machine.store.review_values().is_empty());
+            manager.remove_old(GroupId::ZERO);
+        }
+        assert_eq!(manager.stats().blob_file_bytes / 10_000, 2);
+        stalled.unwrap().read_all().unwrap();
+    }
+
+    #[tokio::test]
+    async fn without_a_cache_a_small_put_does_not_get_a_file_of_its_own() {
+        let (mut machine, value) = (machine(0, u64::MAX), &[7; 2000]);
+        let put = Command::Put(PutRequest { key: b"k", value, ..PutRequest::default() });
+        machine.apply(EntryId::ZERO, &put.encode()).unwrap();
+        assert!(!machine.store.values().unwrap().is_due());
     }
 
     #[tokio::test]

@@ -168,15 +168,12 @@ impl Quota {
         let pending = self.pending.fetch_add(cost, Ordering::Relaxed) + cost;
         let permit = QuotaPermit { pending: &self.pending, cost };
         let fits = self.bytes_max.is_none_or(|max| self.store.bytes() + pending <= max);
-        let full_index = self.index_trouble();
-        if cost == 0 || fits && full_index.is_none() {
+        if cost == 0 || fits && self.full_index().is_none() {
             return Ok(permit);
         }
         *self.alarm.lock() = Alarm { refused: Some((Instant::now(), cost)), is_disarmed: false };
-        Err(full_index.map_or_else(
-            || EtcdError::NoSpace.into(),
-            |why| Status::resource_exhausted(format!("{}: {why}", EtcdError::NoSpace.text())),
-        ))
+        // Go clients recognize the error by its exact text. The log and the status name the limit.
+        Err(EtcdError::NoSpace.into())
     }
 
     /// Whether the alarm is listed.

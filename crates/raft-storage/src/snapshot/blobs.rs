@@ -15,6 +15,7 @@ mod file;
 mod id;
 mod list;
 mod read;
+mod salvage;
 mod store;
 mod sweep;
 
@@ -23,15 +24,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use raft_core::{BlobId, GroupId, Index, SnapshotError};
+use raft_core::{BlobId, GroupId, HoldNumber, HoldSpan, Holds, Index, SnapshotError};
 
 pub(super) use self::fetch::BlobFetch;
 pub(super) use self::file::BlobWriter;
-use self::file::Row;
+use self::file::{Row, read_table};
 pub use self::id::{blob_id, read_blob};
 pub(super) use self::list::{BlobList, ListEncoder, ListMeta};
 pub(super) use self::read::BlobReader;
-use self::store::Holds;
 pub(super) use self::sweep::Sweep;
 use self::sweep::{LastFetch, Purge};
 use super::files::failed;
@@ -64,7 +64,8 @@ struct Stock {
     places: Places,
     /// The length of each file, by its number.
     files: BTreeMap<u64, u64>,
-    /// The files whose tables could not be read. They may have the only copy of a missing blob.
+    /// The files whose tables could not be read. They may have the only copy of a missing blob,
+    /// even if some of their blobs were salvaged.
     unloaded: BTreeSet<u64>,
     holds: Holds,
     /// How often a blob has become suspect.
@@ -89,12 +90,14 @@ struct Stock {
 type Places = std::collections::HashMap<BlobId, Place, rustc_hash::FxBuildHasher>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+// There are millions of these, and padding would make each one 4 bytes larger.
+#[repr(Rust, packed(4))]
 struct Place {
     file: u64,
     offset: u32,
     checksum: u32,
-    /// The newest hold when a state machine wrote or kept the blob; zero if none has.
-    hold: u32,
+    /// The holds under which a state machine wrote or kept the blob.
+    holds: HoldSpan,
     is_suspect: bool,
     /// Set while a sweep looks for garbage.
     is_listed: bool,
@@ -133,19 +136,22 @@ impl Blobs {
     ///
     /// # Errors
     ///
-    /// Why its table cannot be read. The file then waits for a sweep.
+    /// Why its table cannot be read. The blobs that can be salvaged are available anyway.
     pub(super) fn load(&self, path: &Path) -> Result<(), SnapshotError> {
         let Some((group, number)) = file::parse_name(path) else { return Ok(()) };
         self.next_file.fetch_max(number.saturating_add(1), Ordering::Relaxed);
-        let table = self.open(group, number).map_err(|error| failed("open", path, &error));
-        let table = table.and_then(|file| file::read_table(&*file, path));
-        let (rows, bytes) = table.as_ref().map_or((&[][..], 0), |(rows, bytes)| (rows, *bytes));
-        let doubles = self.add_file(group, number, rows, bytes);
+        let file = self.open(group, number).map_err(|error| failed("open", path, &error));
+        let table = file.as_deref().map_err(Clone::clone).and_then(|file| read_table(file, path));
+        let (result, (rows, bytes)) = match table {
+            Ok(table) => (Ok(()), table),
+            Err(error) => {
+                self.with(group, |stock| stock.unloaded.insert(number));
+                (Err(error), file.ok().and_then(|file| salvage::table(&*file)).unwrap_or_default())
+            }
+        };
+        let doubles = self.add_file(group, number, &rows, bytes, None);
         self.prefer_intact(group, &doubles);
-        if table.is_err() {
-            self.with(group, |stock| stock.unloaded.insert(number));
-        }
-        table.map(drop)
+        result
     }
 
     /// Records a durable file. Returns the blobs that were known, with the old and the new place.
@@ -155,18 +161,20 @@ impl Blobs {
         file: u64,
         rows: &[Row],
         bytes: u64,
+        held_since: Option<HoldNumber>,
     ) -> Vec<(BlobId, [Place; 2])> {
         self.stored_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.with(group, |stock| {
             stock.files.insert(file, bytes);
             let (mut offset, mut doubles) = (0, Vec::new());
-            for &Row { id, checksum, is_held } in rows {
-                let hold = if is_held { stock.holds.newest } else { 0 };
+            let holds = held_since.map_or(HoldSpan::EMPTY, |first| stock.holds.since(first));
+            for &Row { id, checksum } in rows {
                 let new =
-                    Place { file, offset, checksum, hold, is_suspect: false, is_listed: false };
+                    Place { file, offset, checksum, holds, is_suspect: false, is_listed: false };
                 let place = stock.places.entry(id).or_insert(new);
                 doubles.extend((place.file != file).then_some((id, [*place, new])));
-                *place = Place { hold: hold.max(place.hold), is_listed: place.is_listed, ..new };
+                *place =
+                    Place { holds: holds.join(place.holds), is_listed: place.is_listed, ..new };
                 offset += u32::try_from(id.size()).expect("a blob is small");
             }
             doubles

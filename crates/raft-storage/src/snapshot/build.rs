@@ -1,7 +1,9 @@
 //! Builds a snapshot: writes its data, and those of its blobs that this node lacks.
 
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raft_core::{
@@ -117,6 +119,11 @@ impl SnapshotManager {
     ) -> Result<Option<(ListMeta, BlobList)>, SnapshotError> {
         let (mut list, mut blobs) = (ListEncoder::default(), BlobWriter::new(&self.blobs, group));
         let mut unreadable = BTreeMap::new();
+        let lost_blobs = LazyCell::new(|| self.lost_already(group));
+        // Only a snapshot can free a full disk, so it must not depend on room for repairs. The
+        // state machine writes its copies of these blobs when they fit.
+        let can_wait =
+            |id| self.blobs.is_held(group) && self.is_short_of_space() && lost_blobs.contains(&id);
         while let Some(part) = source.next_part()? {
             let blob = match part {
                 SnapshotPart::Blob(blob) => blob,
@@ -132,7 +139,7 @@ impl SnapshotManager {
             }
             list.push(data.offset(), &blob);
             let id = blob.id();
-            if !blobs.has(id) {
+            if !blobs.has(id) && !can_wait(id) {
                 match read_blob(blob) {
                     Ok(bytes) => blobs.push(id, &bytes)?,
                     Err(_) if self.state().accepts_lost_blobs => {}
@@ -162,16 +169,31 @@ impl SnapshotManager {
         group: GroupId,
         mut unreadable: BTreeMap<BlobId, SnapshotError>,
     ) -> Result<(), SnapshotError> {
-        let state = self.state();
-        let named = state.named.get(&group).filter(|_| !unreadable.is_empty()).and_then(|id| {
-            let intact = state.published.get(&(group, *id)).map(|it| &it.list);
-            intact.or_else(|| state.damaged_lists.get(&(group, *id)))?.clone()
-        });
-        drop(state);
+        let named = self.named_list(group).filter(|_| !unreadable.is_empty());
         for id in named.iter().flat_map(|list| list.ids()) {
             unreadable.remove(&id);
         }
         unreadable.into_values().next().map_or(Ok(()), Err)
+    }
+
+    /// The blobs that the log's snapshot names and that have no intact copy. The log doesn't have
+    /// their bytes either, so a new snapshot without them loses nothing more.
+    fn lost_already(&self, group: GroupId) -> BTreeSet<BlobId> {
+        let named = self.named_list(group);
+        named.iter().flat_map(|list| list.ids()).filter(|id| !self.blobs.has(group, *id)).collect()
+    }
+
+    /// The blob list of the snapshot that the log names.
+    fn named_list(&self, group: GroupId) -> Option<Arc<BlobList>> {
+        let state = self.state();
+        let key = (group, *state.named.get(&group)?);
+        let intact = state.published.get(&key).map(|published| &published.list);
+        intact.or_else(|| state.damaged_lists.get(&key))?.clone()
+    }
+
+    fn is_short_of_space(&self) -> bool {
+        let lacks_room = self.state().lacks_room;
+        lacks_room || self.blobs.is_tight()
     }
 
     fn publish_built(

@@ -1,14 +1,15 @@
 //! Loads the snapshots that an earlier process left on the disk, and decides which ones are usable.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use raft_core::SnapshotError;
+use raft_core::{EntryId, GroupId, SnapshotError};
 
 use super::compression::require_support;
 use super::files::{failed, read_file, read_list};
 use super::manifest::Manifest;
 use super::{Published, SnapshotManager, name};
-use crate::disk::OpenMode;
+use crate::disk::{Disk, OpenMode};
 
 /// Why a snapshot on the disk can't be used.
 pub(super) enum Unusable {
@@ -25,6 +26,39 @@ impl From<String> for Unusable {
 }
 
 impl SnapshotManager {
+    /// Reads the blobs of the snapshot that ends at `last_included`, and counts those that are
+    /// missing or corrupted. Unlike [`open`](Self::open), this changes nothing in `directory`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SnapshotError`] if the directory has no such snapshot with a readable blob list.
+    pub fn count_unreadable_blobs(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        group: GroupId,
+        last_included: EntryId,
+    ) -> Result<usize, SnapshotError> {
+        let manager = Self::empty(disk, directory.into());
+        let files = manager.list()?;
+        for path in &files {
+            // The blobs of a file that can't be loaded are counted as missing.
+            let _ = manager.blobs.load(path);
+        }
+        let snapshot = files
+            .iter()
+            .filter(|path| path.extension().is_some_and(|extension| extension == "manifest"))
+            .filter_map(|path| manager.read(path, false).ok())
+            .find(|found| {
+                (found.manifest.group, found.manifest.last_included) == (group, last_included)
+            });
+        let Some(snapshot) = snapshot else {
+            let directory = directory.display();
+            let text = format!("{directory}: no readable snapshot ends at entry {last_included}");
+            return Err(SnapshotError::Malformed(text));
+        };
+        Ok(snapshot.list.map_or(0, |list| manager.blobs.count_unreadable(group, &list)))
+    }
+
     /// Loads a snapshot of an earlier process, or records that it is damaged.
     ///
     /// Fails if this build can't read the snapshot. The manager must not open in that case. It

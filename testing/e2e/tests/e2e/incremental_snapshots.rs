@@ -168,8 +168,7 @@ async fn defrag_erases_a_deleted_value_from_the_files() {
         let mut files = files.filter_map(|file| fs::read(file.path()).ok());
         files.any(|file| String::from_utf8_lossy(&file).contains(&text[..100]))
     };
-    eventually("the old value is gone", async || (!has(&value(7, 0))).then_some(()).ok_or("no"))
-        .await;
+    assert!(!has(&value(7, 0)), "the call returns only when the member is done");
     cluster.log(0).wait_for(from, "has erased the deleted values").await;
     assert!(has(&value(7, 1)));
 }
@@ -183,7 +182,7 @@ async fn defrag_reports_nothing_as_erased_before_the_member_has_a_quorum() {
     })
     .await;
     cluster.kill(1).await;
-    cluster.client(0).defragment(pb::DefragmentRequest {}).await.unwrap();
+    cluster.client(0).defragment(pb::DefragmentRequest {}).await.unwrap_err();
     cluster.log(0).wait_for(0, "defrag is waiting").await;
     assert!(!cluster.log(0).lines().iter().any(|line| line.contains("has erased")));
     cluster.launch(1);

@@ -66,5 +66,6 @@ mod thorough;
 mod tls;
 mod usage;
 mod users;
+mod value_upkeep;
 mod values_in_files;
 mod watches;

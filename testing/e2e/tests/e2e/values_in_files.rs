@@ -33,7 +33,7 @@ fn flags(cache_bytes: usize) -> Vec<String> {
 }
 
 /// A cluster with all keys. Only its first member has them in files.
-async fn filled(members: usize, cache_bytes: usize) -> Cluster {
+pub(crate) async fn filled(members: usize, cache_bytes: usize) -> Cluster {
     fill(Settings { members, ..Settings::default() }, cache_bytes).await
 }
 
@@ -65,7 +65,7 @@ async fn until(cluster: &Cluster, name: &str, is_met: impl Fn(usize) -> bool) {
 }
 
 /// The file that has the value of a key, and its offset.
-fn place_of(cluster: &Cluster, key: usize) -> (PathBuf, u64) {
+pub(crate) fn place_of(cluster: &Cluster, key: usize) -> (PathBuf, u64) {
     let files = fs::read_dir(cluster.data_dir(0).join("snapshots")).unwrap().flatten();
     let mut files = files.map(|it| it.path()).filter(|it| it.extension().unwrap() == "blobs");
     let find = |path: PathBuf| {
@@ -95,7 +95,7 @@ fn all() -> pb::RangeRequest {
     pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() }
 }
 
-async fn has_values(client: &Client) {
+pub(crate) async fn has_values(client: &Client) {
     let found = eventually("a read", || client.range(all())).await.kvs;
     assert!(found.iter().map(|kv| &kv.value[..]).eq((0..KEYS).map(|key| value(key).into_bytes())));
 }
@@ -280,7 +280,10 @@ async fn a_watch_that_waits_for_a_file_ends_with_its_client_and_a_member_with_it
 #[tokio::test(flavor = "multi_thread")]
 async fn rot_that_no_client_reads_and_files_lost_during_a_stop_come_back_from_a_peer() {
     let mut cluster = filled(2, 0).await;
+    // A round of the scrub starts soon after the member does.
+    cluster.kill(0).await;
     let place = spoil(&cluster, 7);
+    cluster.launch(0);
     assert!(cluster.log(0).wait_for(0, "a value file is corrupted").await.contains(&place));
     cluster.log(0).wait_for(0, "repaired corrupted values").await;
 
@@ -362,7 +365,7 @@ async fn a_file_that_was_missing_can_be_put_back() {
     };
     fs::create_dir(&away).unwrap();
     moved(&files, &away);
-    cluster.restart(0).await;
+    start_with_lost_values(&mut cluster).await;
     for key in 0..KEYS {
         cluster.client(0).write("other", &value(50 + key)).await.unwrap();
     }
@@ -375,7 +378,7 @@ async fn a_file_that_was_missing_can_be_put_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_a_request_has_fetched_goes_into_a_file() {
-    let mut cluster = filled(2, 64 << 20).await;
+    let mut cluster = filled(2, 0).await;
     cluster.kill(0).await;
     spoil(&cluster, 7);
     cluster.restart(0).await;
@@ -444,7 +447,14 @@ async fn recover(cluster: &Cluster, flags: &[&str]) -> Result<String, String> {
 async fn start_recovered(cluster: &mut Cluster) {
     cluster.wipe(0);
     fs::rename(cluster.dir().join("new"), cluster.data_dir(0)).unwrap();
-    cluster.restart(0).await;
+    start_with_lost_values(cluster).await;
+}
+
+/// Starts the first member, which will serve requests without becoming ready.
+pub(crate) async fn start_with_lost_values(cluster: &mut Cluster) {
+    cluster.launch(0);
+    let client = cluster.client(0);
+    eventually("the member serves", || client.read("absent")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -476,7 +486,7 @@ async fn a_snapshot_that_names_a_lost_value_is_replaced_once_that_is_compacted()
         }
         cluster.kill(0).await;
         fs::remove_file(place_of(&cluster, 7).0).unwrap();
-        cluster.restart(0).await;
+        start_with_lost_values(&mut cluster).await;
         if !is_in_the_log {
             until(&cluster, "raftd_value_damaged ", |count| count > 0).await;
             forget(cluster.client(0)).await;
@@ -656,8 +666,8 @@ async fn an_index_that_would_not_fit_refuses_writes_until_keys_are_deleted() {
         };
         break error;
     };
-    let is_clear = error.message().contains("--value-cache-bytes");
-    assert!(error.code() == Code::ResourceExhausted && is_clear, "{error}");
+    let is_etcds = error.message() == "etcdserver: mvcc: database space exceeded";
+    assert!(error.code() == Code::ResourceExhausted && is_etcds, "{error}");
     assert!((10..30).contains(&written), "{written}");
     let errors = client.status(pb::StatusRequest {}).await.unwrap().errors;
     assert!(errors.concat().contains("--value-cache-bytes"), "{errors:?}");

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use raft_core::{
-    ApplyWhen, Awaited, BlobId, BlobStore, EntryId, FatalError, SnapshotCursor, SnapshotError,
-    SnapshotPart, SnapshotSource, StateMachine,
+    ApplyWhen, Awaited, BlobId, BlobStore, EntryId, FatalError, HoldNumber, SnapshotCursor,
+    SnapshotError, SnapshotPart, SnapshotSource, StateMachine,
 };
 use raft_kv::{
     Answer, AnswerReader, Command, DeleteRangeResponse, Event, Executed, KeyValue, Large, Purpose,
@@ -56,20 +56,24 @@ impl BlobStore for Failing {
         self.0.read_soon(ids);
     }
 
-    fn write(&self, blobs: &[(BlobId, Bytes)]) -> Result<(), SnapshotError> {
-        if self.1.one_in(10) { Err(SnapshotError::io("a full disk")) } else { self.0.write(blobs) }
+    fn write(&self, blobs: &[(BlobId, Bytes)], since: HoldNumber) -> Result<(), SnapshotError> {
+        if self.1.one_in(10) {
+            Err(SnapshotError::io("a full disk"))
+        } else {
+            self.0.write(blobs, since)
+        }
     }
 
-    fn hold(&self) -> Box<dyn Send + Sync> {
+    fn hold(&self) -> Arc<HoldNumber> {
         self.0.hold()
     }
 
-    fn keep(&self, ids: &[BlobId]) -> Vec<usize> {
-        self.0.keep(ids)
+    fn keep(&self, ids: &[BlobId], since: HoldNumber) -> Vec<usize> {
+        self.0.keep(ids, since)
     }
 
-    fn scrub(&self) -> (u64, Option<SnapshotError>) {
-        self.0.scrub()
+    fn scrub(&self, bytes: u64) -> (u64, Option<SnapshotError>) {
+        self.0.scrub(bytes)
     }
 
     fn failures(&self) -> u64 {
@@ -180,7 +184,7 @@ impl Twins {
             drop(values.write());
         }
         if dice.one_in(4) {
-            drop(dice.one_in(3).then(|| values.files().scrub()));
+            drop(dice.one_in(3).then(|| values.files().scrub(1)));
             drop(values.repair(&self.files.review_values()));
         }
         if dice.one_in(30) {

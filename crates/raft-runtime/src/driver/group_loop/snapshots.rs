@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use raft_core::{Applied, Captured, Fetched, Index, NodeId, SnapshotError, SnapshotMeta, Time};
+use raft_core::{
+    Applied, Captured, Fetch, Fetched, Index, NodeId, SnapshotError, SnapshotMeta, Time,
+};
 
 use super::GroupLoop;
 use crate::driver::snapshot_thread;
-use crate::shared::input::SnapshotAnswer;
+use crate::shared::input::{Input, SnapshotAnswer};
 
 /// The replacement of a damaged snapshot can be damaged too, if both name a blob that is lost. A
 /// leader would then take snapshots without end.
@@ -46,6 +48,17 @@ impl GroupLoop {
     pub(super) fn handle_captured(&mut self, now: Time, captured: Captured) {
         captured.snapshot().inspect(|snapshot| self.release_if_outrun(snapshot));
         self.node.handle_captured(now, captured);
+    }
+
+    /// Takes the fetch that the core asks for. During the pause after a failure, the fetch is
+    /// declined instead of delayed, so that the retry uses the leader's latest offer.
+    pub(super) fn take_due_fetch(&mut self) -> Option<Fetch> {
+        let fetch = self.node.take_fetch()?;
+        if self.watch.catch_up.is_retry_early(self.clock.now(), fetch.from()) {
+            self.inputs.push(Input::Fetched(Box::new(fetch.into_failed())));
+            return None;
+        }
+        Some(fetch)
     }
 
     pub(super) fn handle_fetched(&mut self, now: Time, fetched: Fetched) {

@@ -201,3 +201,25 @@ fn the_pace_counts_from_the_end_of_a_burst_of_writes() {
         assert!(second < 80 || text.ends_with("about 11 s left"), "{text}");
     }
 }
+
+#[test]
+fn the_pause_after_a_failed_fetch_grows_until_bytes_arrive_or_the_leader_changes() {
+    let (mut tracker, mut attempts) = (Tracker::new(), 0);
+    // The leader offers its snapshot ten times a second, and each attempt fails after 10 ms.
+    for offer in 0..300 {
+        let now = Time::ZERO.after(Duration::from_millis(100 * offer));
+        if !tracker.is_retry_early(now, node(1)) {
+            tracker.fetches(now, node(1), &snapshot(100));
+            tracker.fetch_failed(now.after(Duration::from_millis(10)), lost());
+            attempts += 1;
+        }
+    }
+    assert!((10..20).contains(&attempts), "{attempts}");
+    tracker.fetches(at(31), node(1), &snapshot(100));
+    tracker.fetch_failed(at(31), lost());
+    assert!(tracker.is_retry_early(at(32), node(1)) && !tracker.is_retry_early(at(32), node(2)));
+    tracker.fetches(at(35), node(1), &snapshot(100));
+    tracker.sees(36, [0, 100], [1, 0, 0]);
+    tracker.fetch_failed(at(36), lost());
+    assert!(!tracker.is_retry_early(at(36), node(1)));
+}

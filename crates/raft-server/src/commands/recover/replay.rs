@@ -4,14 +4,16 @@
 //! that. So the log is replayed here, with temporary files, before anything is written or fenced.
 
 use std::error::Error;
+use std::path::Path;
 use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_kv::ValueError;
-use raft_runtime::{EntryId, FileStorage, GroupId, Storage as _};
-use raft_storage::Applier;
+use raft_runtime::{EntryId, FileStorage, GroupId, RealDisk, SnapshotError, Storage as _};
+use raft_storage::{Applier, SnapshotManager};
 
+use super::Report;
 use crate::commands::restore::files::Files;
 use crate::member::state_machine::Machine;
 
@@ -41,6 +43,20 @@ impl Losses {
         );
         self.named.iter().fold(head, |text, line| text + "           " + line + "\n")
     }
+}
+
+/// Counts the values in a member's snapshot that have no intact copy, without changing `directory`.
+/// Newer values are in the log. Each MiB of a longer value counts separately.
+pub(super) fn count_damaged_values(
+    directory: &Path,
+    report: &Report,
+) -> Result<usize, SnapshotError> {
+    let covered = report.log.as_ref().map_or(EntryId::ZERO, |log| log.covered);
+    if covered == EntryId::ZERO {
+        return Ok(0);
+    }
+    let (disk, snapshots) = (Arc::new(RealDisk), directory.join("snapshots"));
+    SnapshotManager::count_unreadable_blobs(disk, &snapshots, GroupId::ZERO, covered)
 }
 
 pub(super) fn losses(source: &mut FileStorage) -> Result<Losses, Box<dyn Error>> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use raft_core::{BlobId, GroupId, SnapshotError};
+use raft_core::{BlobId, GroupId, HoldNumber, SnapshotError};
 
 use super::Blobs;
 use super::id::is_valid;
@@ -27,8 +27,12 @@ pub(super) const ROW_BYTES: usize = BlobId::ENCODED_BYTES + 4;
 pub(super) struct Row {
     pub(super) id: BlobId,
     pub(super) checksum: u32,
-    /// Whether a state machine has written it. The file does not say so.
-    pub(super) is_held: bool,
+}
+
+impl Row {
+    pub(super) fn decode(&[id @ .., a, b, c, d]: &[u8; ROW_BYTES]) -> Self {
+        Self { id: BlobId::from_bytes(id), checksum: u32::from_le_bytes([a, b, c, d]) }
+    }
 }
 
 /// Blobs are collected up to this size for one write.
@@ -63,12 +67,7 @@ pub(super) fn read_table(
     let count = u32::from_le_bytes(*read_end(FOOTER_BYTES)?.first_chunk().expect("it was read"));
     let rows_bytes = (count as usize).saturating_mul(ROW_BYTES);
     let table = read_end(rows_bytes.saturating_add(FOOTER_BYTES))?;
-    let row = |&[id @ .., a, b, c, d]: &[u8; ROW_BYTES]| Row {
-        id: BlobId::from_bytes(id),
-        checksum: u32::from_le_bytes([a, b, c, d]),
-        is_held: false,
-    };
-    let rows: Vec<_> = table[..rows_bytes].as_chunks().0.iter().map(row).collect();
+    let rows: Vec<_> = table[..rows_bytes].as_chunks().0.iter().map(Row::decode).collect();
     let content: u64 = rows.iter().map(|row| row.id.size() as u64).sum();
     let is_intact = table == encode_table(&rows)
         && content + table.len() as u64 == len
@@ -93,8 +92,8 @@ fn encode_table(rows: &[Row]) -> Vec<u8> {
 pub(in crate::snapshot) struct BlobWriter {
     blobs: Arc<Blobs>,
     group: GroupId,
-    /// Whether it writes for a state machine.
-    pub(super) is_held: bool,
+    /// The oldest hold that needs the blobs, if it writes for a state machine.
+    pub(super) held_since: Option<HoldNumber>,
     draft: Option<Draft>,
 }
 
@@ -114,7 +113,7 @@ struct Draft {
 
 impl BlobWriter {
     pub(in crate::snapshot) fn new(blobs: &Arc<Blobs>, group: GroupId) -> Self {
-        Self { blobs: Arc::clone(blobs), group, is_held: false, draft: None }
+        Self { blobs: Arc::clone(blobs), group, held_since: None, draft: None }
     }
 
     /// Whether a blob is stored, or will be once the open file is closed.
@@ -140,7 +139,7 @@ impl BlobWriter {
         bytes: &[u8],
     ) -> Result<(), SnapshotError> {
         let mut draft = self.draft.take().map_or_else(|| self.create(), Ok)?;
-        draft.rows.push(Row { id, checksum: checksum(bytes).get(), is_held: self.is_held });
+        draft.rows.push(Row { id, checksum: checksum(bytes).get() });
         draft.ids.insert(id);
         draft.buffer.extend_from_slice(bytes);
         if draft.buffer.len() >= BUFFER_BYTES {
@@ -172,7 +171,7 @@ impl BlobWriter {
         draft.path = path;
         disk.sync_directory(directory).map_err(|error| failed("sync", directory, &error))?;
         draft.is_closed = true;
-        self.blobs.add_file(self.group, draft.number, &draft.rows, draft.written);
+        self.blobs.add_file(self.group, draft.number, &draft.rows, draft.written, self.held_since);
         Ok(())
     }
 }

@@ -97,6 +97,19 @@ impl Blobs {
         self.check(group, list)
     }
 
+    /// Reads all blobs of a list, and counts those that have no intact copy.
+    pub(in crate::snapshot) fn count_unreadable(&self, group: GroupId, list: &BlobList) -> usize {
+        // This marks every blob that fails as suspect, so its first error adds nothing.
+        let _ = self.verify(group, list, drop);
+        let (mut reader, mut buffer) = (BlobReader::new(group), Vec::new());
+        // A blob is also suspect if only the table of its file is corrupted.
+        let is_unreadable = |id: &BlobId| {
+            buffer.clear();
+            !self.has(group, *id) && reader.read(self, *id, &mut buffer).is_err()
+        };
+        list.ids().filter(is_unreadable).count()
+    }
+
     /// The scrub of a build. A state machine that holds blobs asks for its own.
     pub(in crate::snapshot) fn scrub_for_build(
         &self,
@@ -122,6 +135,8 @@ impl Blobs {
         let length = |file| self.open(group, file).ok()?.bytes().ok();
         chosen.extend(files.into_iter().filter(|it| length(it.0) != Some(it.1)).map(|it| it.0));
         let blobs = self.with(group, |stock| {
+            // Salvaged blobs become suspect here, so that they move to a file with a good table.
+            chosen.extend(&stock.unloaded);
             if stock.failures > 0 {
                 chosen.extend(stock.places.values().filter(|it| it.is_suspect).map(|it| it.file));
             }

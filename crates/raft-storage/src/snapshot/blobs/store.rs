@@ -1,14 +1,14 @@
 //! Lets a state machine keep its blobs in these files instead of in memory.
 //!
 //! Snapshots do not name what was written after them, nor what a reader of an earlier state still
-//! needs. So states have *holds*, which are numbered. Each blob remembers the newest hold when a
-//! state machine last wrote or kept it, and stays while that hold or an older one exists.
+//! needs. So states have *holds*, and a blob stays while a hold exists under which a state machine
+//! wrote or kept it. `state_machine/hold.rs` in `raft-core` has an example.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use raft_core::{BlobId, BlobStore, GroupId, SnapshotError};
+use raft_core::{BlobId, BlobStore, GroupId, HoldNumber, SnapshotError};
 
 use super::{BlobReader, BlobWriter, Blobs, Stock};
 use crate::snapshot::SnapshotManager;
@@ -16,26 +16,11 @@ use crate::snapshot::SnapshotManager;
 /// Linux reads at most about this much ahead for one announcement.
 const ANNOUNCED_BYTES_MAX: u64 = 128 << 10;
 
-#[derive(Default)]
-pub(super) struct Holds {
-    /// The number of the last hold that was made; the first has 1.
-    pub(super) newest: u32,
-    all: Vec<(u32, Weak<()>)>,
-}
-
-impl Holds {
-    /// The number of the oldest hold that exists, or one that no blob has.
-    pub(super) fn oldest(&mut self) -> u32 {
-        self.all.retain(|(_, hold)| hold.strong_count() > 0);
-        self.all.first().map_or(u32::MAX, |(number, _)| *number)
-    }
-}
-
 impl Stock {
-    /// Puts a blob under all holds. Returns whether it counts as intact.
-    fn keep(&mut self, id: BlobId) -> bool {
+    /// Puts a blob under the holds from `since` on. Returns whether it counts as intact.
+    fn keep(&mut self, id: BlobId, since: HoldNumber) -> bool {
         self.places.get_mut(&id).is_some_and(|place| {
-            place.hold = self.holds.newest;
+            place.holds = place.holds.join(self.holds.since(since));
             !place.is_suspect
         })
     }
@@ -44,7 +29,7 @@ impl Stock {
 impl Blobs {
     /// Whether a state machine keeps its blobs here.
     pub(in crate::snapshot) fn is_held(&self, group: GroupId) -> bool {
-        self.groups().get(&group).is_some_and(|stock| stock.holds.newest > 0)
+        self.groups().get(&group).is_some_and(|stock| stock.holds.newest().0 > 0)
     }
 }
 
@@ -95,12 +80,12 @@ impl BlobStore for Store {
         }
     }
 
-    fn write(&self, blobs: &[(BlobId, Bytes)]) -> Result<(), SnapshotError> {
+    fn write(&self, blobs: &[(BlobId, Bytes)], since: HoldNumber) -> Result<(), SnapshotError> {
         let (mut reader, mut found) = (BlobReader::new(self.group), Vec::new());
         // The caller is about to drop its bytes, so a copy counts only if it can be read.
         let mut is_here = |id| {
             found.clear();
-            self.blobs.with(self.group, |stock| stock.keep(id))
+            self.blobs.with(self.group, |stock| stock.keep(id, since))
                 && reader.read(&self.blobs, id, &mut found).is_ok()
         };
         let new: Vec<_> = blobs.iter().filter(|(id, _)| !is_here(*id)).collect();
@@ -111,7 +96,7 @@ impl BlobStore for Store {
             return Err(SnapshotError::Io(format!("no space for {bytes} bytes in {directory}")));
         }
         let mut writer = BlobWriter::new(&self.blobs, self.group);
-        writer.is_held = true;
+        writer.held_since = Some(since);
         for (id, bytes) in new {
             writer.push(*id, bytes)?;
             if writer.is_full() {
@@ -121,32 +106,30 @@ impl BlobStore for Store {
         writer.close()
     }
 
-    fn hold(&self) -> Box<dyn Send + Sync> {
-        let hold = Arc::new(());
+    fn hold(&self) -> Arc<HoldNumber> {
         self.blobs.with(self.group, |Stock { holds, .. }| {
-            if holds.newest == 0 {
+            if holds.newest().0 == 0 {
                 // This state machine runs without files that are missing. Their names have to stay
                 // free, because an operator may put them back.
                 self.blobs.next_file.fetch_add(self.start >> 32, Ordering::Relaxed);
             }
-            holds.oldest();
-            holds.newest += 1;
-            holds.all.push((holds.newest, Arc::downgrade(&hold)));
-        });
-        Box::new(hold)
+            let hold = Arc::new(HoldNumber(holds.newest().0 + 1));
+            holds.insert(&hold);
+            hold
+        })
     }
 
-    fn keep(&self, ids: &[BlobId]) -> Vec<usize> {
+    fn keep(&self, ids: &[BlobId], since: HoldNumber) -> Vec<usize> {
         let (mut position, mut lacking) = (0, Vec::new());
         self.blobs.in_steps(self.group, ids, |stock, id| {
-            lacking.extend((!stock.keep(*id)).then_some(position));
+            lacking.extend((!stock.keep(*id, since)).then_some(position));
             position += 1;
         });
         lacking
     }
 
-    fn scrub(&self) -> (u64, Option<SnapshotError>) {
-        self.blobs.scrub(self.group, self.start, self.blobs.file_bytes() / 2)
+    fn scrub(&self, bytes: u64) -> (u64, Option<SnapshotError>) {
+        self.blobs.scrub(self.group, self.start, bytes)
     }
 
     fn failures(&self) -> u64 {

@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use raft_core::{GroupId, Index, SnapshotError};
+use raft_core::{GroupId, HoldNumber, Index, SnapshotError};
 
 use super::file::{FOOTER_BYTES, ROW_BYTES};
 use super::{BlobList, BlobReader, BlobWriter, Blobs, Stock};
@@ -32,7 +32,7 @@ pub(super) enum LastFetch {
 #[derive(Clone, Copy)]
 pub(super) struct Purge {
     index: Index,
-    hold: u32,
+    hold: HoldNumber,
 }
 
 /// How far a sweep goes.
@@ -85,12 +85,12 @@ impl Stock {
         self.pins.iter().filter_map(|(index, list)| Some((*index, list.upgrade()?))).collect()
     }
 
-    /// Forgets the blobs that are neither listed nor under this hold or a later one. Returns the
+    /// Forgets the blobs that are neither listed nor under one of these holds. Returns the
     /// use of each file without a suspect blob: the others cannot be copied.
-    fn drop_garbage(&mut self, oldest_hold: u32) -> Vec<Usage> {
+    fn drop_garbage(&mut self, holds: &[HoldNumber]) -> Vec<Usage> {
         let mut live: BTreeMap<u64, (u64, bool)> = BTreeMap::new();
         self.places.retain(|id, place| {
-            let is_live = std::mem::take(&mut place.is_listed) || place.hold >= oldest_hold;
+            let is_live = std::mem::take(&mut place.is_listed) || place.holds.contains_any(holds);
             if is_live {
                 let (bytes, is_suspect) = live.entry(place.file).or_default();
                 *bytes += (id.size() + ROW_BYTES) as u64;
@@ -131,7 +131,7 @@ impl Blobs {
     /// run meanwhile.
     pub(in crate::snapshot) fn purge(&self, group: GroupId, before: Index) {
         self.with(group, |stock| {
-            let purge = Purge { index: before, hold: stock.holds.newest };
+            let purge = Purge { index: before, hold: stock.holds.newest() };
             (stock.last_fetch, stock.purge) = (LastFetch::None, Some(purge));
         });
     }
@@ -183,15 +183,17 @@ impl Blobs {
                 is_any_missing |= place.map(|place| place.is_listed = true).is_none();
             });
         }
-        let (usage, oldest_hold, has_suspects) = self.with(group, |stock| {
-            let oldest_hold = stock.holds.oldest();
-            let mut usage = stock.drop_garbage(oldest_hold);
+        let (usage, holds, has_suspects) = self.with(group, |stock| {
+            let holds = stock.holds.existing();
+            let mut usage = stock.drop_garbage(&holds);
             usage.retain(|it| !is_any_missing || !stock.unloaded.contains(&it.file));
             let has_suspects = usage.len() < stock.files.len();
-            (usage, oldest_hold, has_suspects)
+            (usage, holds, has_suspects)
         });
-        let is_outlived =
-            |it: Purge| oldest_hold >= it.hold && lists.iter().all(|(index, _)| *index >= it.index);
+        let is_outlived = |purge: Purge| {
+            holds.iter().all(|hold| *hold >= purge.hold)
+                && lists.iter().all(|(index, _)| *index >= purge.index)
+        };
         let ends_purge = sweep == Sweep::EndsPurge && purge.is_some_and(is_outlived);
         let (dead, alive): (Vec<_>, Vec<_>) = usage.into_iter().partition(|usage| usage.live == 0);
         dead.iter().try_for_each(|usage| self.remove_file(group, usage))?;
@@ -268,7 +270,7 @@ impl Blobs {
     }
 
     /// Whether space is so short that a sweep needs what it frees at once.
-    fn is_tight(&self) -> bool {
+    pub(in crate::snapshot) fn is_tight(&self) -> bool {
         self.free_bytes() < FILES_PER_CALL * self.file_bytes()
     }
 
@@ -285,7 +287,10 @@ impl Blobs {
             }
             Ok(()) | Err(_) => {}
         }
-        self.with(group, |stock| stock.files.remove(&usage.file));
+        self.with(group, |stock| {
+            stock.files.remove(&usage.file);
+            stock.unloaded.remove(&usage.file);
+        });
         self.stored_bytes.fetch_sub(usage.bytes, Ordering::Relaxed);
         Ok(())
     }
