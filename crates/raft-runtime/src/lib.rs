@@ -57,6 +57,9 @@
 //!
 //! # Going to production
 //!
+//! The `raft-service` crate provides a complete `main` function, with settings, TLS, and
+//! monitoring. If you assemble a node yourself:
+//!
 //! * Keep the log on disk with [`FileStorage`].
 //! * List the nodes' addresses with [`RaftConfig::with_addresses`]. Between machines, also pass a
 //!   [`TcpTransport`] that is configured for TLS or explicitly for plaintext.
@@ -185,7 +188,7 @@ pub use self::{
 #[doc = include_str!("../../../README.md")]
 struct Readme;
 
-/// The examples of the guide that are not complete programs are tested, too. Two pages need the
+/// The examples of the guide that are not complete programs are tested, too. One page needs the
 /// feature `tls`, which the tests of the workspace enable.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/library/errors.md")]
@@ -196,6 +199,5 @@ struct Readme;
 #[doc = include_str!("../../../docs/library/state-machines.md")]
 #[doc = include_str!("../../../docs/library/change-feed.md")]
 #[doc = include_str!("../../../docs/library/backup-and-recovery.md")]
-#[cfg_attr(feature = "tls", doc = include_str!("../../../docs/library/production.md"))]
 #[cfg_attr(feature = "tls", doc = include_str!("../../../docs/library/clients.md"))]
 struct Guide;
