@@ -111,9 +111,12 @@ impl Config {
         if let Some(clients) = &self.clients
             && way_to_peers(&clients.protection, &self.peers.protection).is_some()
         {
-            let problem = "a client could pose as a peer; use TLS between peers, and either sign \
-                           client certificates with another CA or set peer_allowed_names";
-            return Err(ServiceError::Settings(vec![problem.to_owned()]));
+            let remedy = match self.peers.protection.tls() {
+                Some(_) => "sign client certificates with another CA, or set peer_allowed_names",
+                None => "use TLS between peers, or set client_plaintext = true to trust clients",
+            };
+            let problem = format!("a client could pose as a peer; {remedy}");
+            return Err(ServiceError::Settings(vec![problem]));
         }
         if let Some(admin) = &self.admin {
             admin.port().check()?;

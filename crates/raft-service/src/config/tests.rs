@@ -70,9 +70,9 @@ fn the_transport_carries_the_largest_command() {
 #[test]
 fn the_manual_describes_every_setting_of_the_service() {
     let manual = include_str!("../../../../docs/library/production.md");
-    for (heading, rows) in &table::SECTIONS[..4] {
-        for row in *rows {
-            assert!(manual.contains(&format!("`{}`", row.name)), "{heading}: {}", row.name);
+    for (heading, row) in table::all(&[]) {
+        if ["Node", "Peers", "Clients", "Monitoring"].contains(&heading) {
+            assert!(manual.contains(&format!("`{}`", row.name)), "{}", row.name);
         }
     }
 }

@@ -5,6 +5,7 @@
 mod alerts;
 mod conditions;
 mod phrases;
+mod service;
 
 use std::collections::BTreeSet;
 
