@@ -32,10 +32,12 @@ compile_error!("this build contains deliberate bugs for testing and must not be 
 
 pub mod api;
 pub mod auth;
+pub mod clock;
 pub mod commands;
 pub mod config;
 #[cfg(test)]
 mod docs_tests;
+pub mod error_chain;
 pub mod frontend;
 pub mod member;
 mod released_paths;
@@ -43,8 +45,6 @@ mod shell;
 pub mod shutdown;
 pub mod store;
 pub mod telemetry;
-
-pub use raft_service::{clock, error_chain};
 
 #[doc(hidden)]
 pub use self::frontend::gateway::ROUTES;

@@ -17,7 +17,7 @@ impl<'a> Values<'a> {
         Self { settings, problems: Vec::new() }
     }
 
-    /// Returns a setting's text. An empty value counts as unset, so a flag can clear a file's value.
+    /// Returns a setting's text. An empty value counts as unset, so a flag can clear a setting.
     pub(crate) fn text(&self, name: &str) -> Option<&'a str> {
         self.settings.get(name).filter(|value| !value.is_empty())
     }

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::path::Path;
 
 use raft_runtime::database::Database;
-use raft_runtime::{Bytes, ChangeError, FatalError, NodeId, SnapshotSource};
+use raft_runtime::{Bytes, ChangeError, FatalError, Membership, NodeId, SnapshotSource};
 use raft_service::{Running, Service, ServiceError};
 use raft_tests::{Stock, StockService, eventually};
 
@@ -29,17 +29,18 @@ async fn a_node_joins_with_only_settings_and_exits_with_three_when_it_is_removed
     cluster.start(2, &["--join"]);
     assert_eq!(cluster.get_with(2, "/readyz", "this node is not a voter").await.status, 503);
     let second = NodeId::new(2).unwrap();
-    // A refused change has no effect, and a redundant one has already taken effect.
-    let settle = |result| match result {
-        Ok(_) | Err(ChangeError::Refused(raft_runtime::ChangeRefusal::Redundant)) => Ok(()),
-        Err(error) => Err(error),
+    // An attempt with an unknown outcome may have taken effect, so the membership decides.
+    let settle = async |result: Result<Membership, ChangeError>, members: usize| {
+        let is_done = stock.raft().membership().await.members().len() == members;
+        if is_done { Ok(()) } else { Err(format!("{result:?}")) }
     };
-    let add = async || settle(stock.raft().add_member(second, cluster.peer_address(2)).await);
+    let address = cluster.peer_address(2);
+    let add = async || settle(stock.raft().add_member(second, address.clone()).await, 2).await;
     eventually("the node is added", add).await;
     cluster.ready(2).await;
     assert_eq!(cluster.quantity("apples").await, 5);
 
-    let remove = async || settle(stock.raft().remove_member(second).await);
+    let remove = async || settle(stock.raft().remove_member(second).await, 1).await;
     eventually("the node is removed", remove).await;
     assert_eq!(cluster.ended(2).await.code(), Some(3), "{}", cluster.log(2).tail());
     assert!(cluster.log(2).find("this node was removed from its group").is_some());
