@@ -32,8 +32,7 @@ pub struct Report {
 }
 
 /// The end of the damage in a report, if only the values of entries are lost.
-pub(super) const REPAIRABLE: &str =
-    "; the member still votes, and fetches copies from peers that run";
+pub const REPAIRABLE: &str = "; the member still votes, and fetches copies from peers that run";
 
 /// A summary of a member's log that leaves out the entries' contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -543,7 +543,8 @@ fn a_server_that_cannot_be_identified_is_gone_only_if_the_operator_says_so() {
             _ = io::copy(&mut stream, &mut io::sink());
         }
     });
-    let error = probe_all(&at, &[].into(), &Protection::Plaintext).unwrap_err().to_string();
+    let error = probe_all(&at, &[].into(), &Protection::Plaintext).unwrap_err();
+    let error = RecoverError::from(error).to_string();
     assert!(error.ends_with("add --lost 2"), "{error}");
     assert!(probe_all(&at, &[node(2)].into(), &Protection::Plaintext).unwrap()[0].said.is_err());
     server.join().unwrap();
