@@ -25,6 +25,7 @@ mod sessions;
 mod snapshots;
 mod stalled_disk;
 mod state_machines;
+mod topics;
 mod typed;
 mod upgrades;
 
