@@ -129,6 +129,16 @@ impl Checks {
         }
     }
 
+    /// Whether `node` lacks a link to a voter that reaches a majority about as soon as `rivals` do.
+    pub(crate) fn lacks_link_to_fast_voter(&self, node: NodeId, rivals: &[NodeId]) -> bool {
+        let is_fast = |voter: &NodeId| {
+            let condition = self.condition(*voter, rivals, Time::ZERO);
+            matches!(condition, Condition::Healthy | Condition::PartlyConnected)
+        };
+        let rank = self.0.back().and_then(|newest| newest.ranks.get(&node));
+        rank.is_some_and(|rank| rank.unreachable.iter().any(is_fast))
+    }
+
     /// Whether nothing speaks against `node` as a leader, neither now nor over the last checks.
     pub(crate) fn is_suitable(&self, now: Time, node: NodeId, rivals: &[NodeId]) -> bool {
         let is_fine = |condition| matches!(condition, Condition::Healthy | Condition::Unknown);

@@ -15,6 +15,10 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// How long TCP waits before it sends a lost packet again.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 
+/// How often a packet is lost in a row at most. That takes 12.6 s, and a real transport would have
+/// opened another connection by then.
+const LOSSES_MAX: u32 = 6;
+
 /// How long a small message waits at most on a saturated link.
 const QUEUE_MAX: Duration = Duration::from_millis(100);
 
@@ -25,6 +29,10 @@ pub(crate) struct Link {
     pub(crate) delay: Duration,
     pub(crate) is_cut: bool,
     pub(crate) loss_percent: u64,
+    /// When TCP resumes after it has lost the same packet several times.
+    stalled_until: Time,
+    /// The longest time that a message waits for a busy receiver.
+    pub(crate) wait_max: Duration,
     /// How long each entry occupies the link.
     pub(crate) per_entry: Duration,
     /// When the entries that were sent so far will have left.
@@ -281,7 +289,24 @@ impl Cluster {
         let link = *self.link(from, to);
         let is_lost = self.draw(100) < link.loss_percent;
         let queued = link.busy_until.since(self.now).min(QUEUE_MAX);
-        link.delay + queued + if is_lost { RETRANSMISSION } else { Duration::ZERO }
+        let resent = if is_lost { RETRANSMISSION } else { Duration::ZERO };
+        let waited =
+            if link.wait_max.is_zero() { link.wait_max } else { self.part_of(link.wait_max) };
+        link.delay + queued + resent.max(link.stalled_until.since(self.now)) + waited
+    }
+
+    /// Sends a packet over each link that isn't stalled. TCP doubles its wait each time that it
+    /// loses the packet, and everything else on the link waits too.
+    pub(crate) fn back_off(&mut self) {
+        let now = self.now;
+        for ((from, to), link) in self.links.clone() {
+            if link.stalled_until <= now {
+                let is_lost = |_: &u32| self.draw(100) < link.loss_percent;
+                let losses = (0..LOSSES_MAX).take_while(is_lost);
+                let stall = losses.map(|earlier| RETRANSMISSION * (1 << earlier)).sum();
+                self.link(from, to).stalled_until = now.after(stall);
+            }
+        }
     }
 
     /// Carries out a node's jobs.

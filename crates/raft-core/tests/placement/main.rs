@@ -183,6 +183,48 @@ fn a_follower_that_is_lossy_or_mute_or_comes_and_goes_moves_nothing() {
     });
 }
 
+/// Each of the follower's connections stalls for seconds at a time, so the leader often lacks a
+/// link that another member has.
+#[test]
+fn a_follower_that_loses_up_to_half_of_its_packets_moves_nothing() {
+    for loss_percent in [30, 40, 50] {
+        on_clusters(|cluster| {
+            cluster.load(SECOND);
+            cluster.around(2, |link| link.loss_percent = loss_percent);
+            for _ in 0..900 {
+                cluster.back_off();
+                assert_stays(cluster, 100 * MILLI);
+            }
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_lost_a_distant_follower_hands_over_after_a_minute() {
+    let mut cluster = quiet_cluster(&[]);
+    make_far(&mut cluster, 2);
+    cluster.run(5 * SECOND);
+    cluster.link(1, 2).is_cut = true;
+    cluster.link(2, 1).is_cut = true;
+    assert_stays(&mut cluster, 55 * SECOND);
+    assert_eq!(assert_moves_once(&mut cluster), 3);
+}
+
+/// The load changes every three seconds, and messages wait half again as long at the leader.
+#[test]
+fn a_load_that_slows_all_members_and_the_leader_most_moves_nothing() {
+    on_clusters(|cluster| {
+        for _ in 0..20 {
+            let wait_max = MILLI * (4 << cluster.draw(7));
+            for node in 2..=cluster.hosts.len() as u64 {
+                cluster.around(node, |link| link.wait_max = wait_max);
+                cluster.link(node, 1).wait_max = wait_max * 3 / 2;
+            }
+            assert_stays(cluster, 3 * SECOND);
+        }
+    });
+}
+
 #[test]
 fn equally_slow_members_move_nothing() {
     on_clusters(|cluster| {
@@ -363,6 +405,18 @@ fn a_preferred_leader_that_is_slow_only_while_it_leads_waits_for_the_pause() {
     make_near(&mut cluster, 1);
     assert_stays(&mut cluster, 55 * SECOND);
     cluster.run_until(10 * SECOND, |cluster| cluster.leader() == Some(1));
+}
+
+/// With five voters, the leader first asks the preferred member which voters it reaches. A report
+/// for placement arrives between any two heartbeats, and it must not erase the answer.
+#[test]
+fn reports_for_placement_do_not_prevent_a_handover_to_the_preferred_leader() {
+    let mut cluster = Cluster::with(5, 1, |config| {
+        let config = config.with_heartbeat_interval(1500 * MILLI);
+        let config = config.with_election_timeout(4 * SECOND, 8 * SECOND);
+        config.with_leader_placement().with_preferred_leaders(vec![2])
+    });
+    cluster.run_until(2 * MINUTE, |cluster| cluster.leader() == Some(2));
 }
 
 /// A host that doesn't measure stands in for an earlier version.

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use core::time::Duration;
 
 use super::Leader;
 use super::progress::Progress;
@@ -11,11 +12,22 @@ use crate::placement::{Condition, MoveReason};
 use crate::server_state::ServerState;
 use crate::{NodeId, ProgressMode, Time};
 
+/// How long a leader waits before it hands over for the sake of a voter that is slow itself. If
+/// that voter loses many packets, each of its links stalls for seconds at a time, and no other
+/// leader would do better. If it's merely distant, the same link stays down and the others stay up.
+const SLOW_VOTER_PATIENCE: Duration = Duration::from_mins(1);
+
 impl Leader {
     /// Starts a transfer if this leader is slow or partly connected, and a healthy voter can take
     /// over. It's called after each check.
     pub(crate) fn transfer_if_slow(&mut self, state: &mut ServerState, out: &mut Outbox) {
         let (me, checks) = (state.me.node, &state.placement.checks);
+        let rivals = self.rivals(state);
+        let Some(newest) = checks.newest(state.now) else { return };
+        if newest.condition(me, &rivals) == Condition::Healthy {
+            self.healthy_at = state.now;
+            return;
+        }
         let is_paused = state.placement.moves.paused_for(state.now, Some(me)).is_some();
         if !state.config.leader_placement || is_paused || self.is_transfer_blocked(state) {
             return;
@@ -28,17 +40,14 @@ impl Leader {
         if is_idle && self.progress.values().any(is_fetching) {
             return;
         }
-        let rivals = self.rivals(state);
-        let Some(newest) = checks.newest(state.now) else { return };
-        if newest.condition(me, &rivals) == Condition::Healthy {
-            return;
-        }
+        let is_missing_link_lasting = state.now.since(self.healthy_at) >= SLOW_VOTER_PATIENCE
+            || checks.lacks_link_to_fast_voter(me, &rivals);
         // Only checks from this term count. That gives the news of the previous move, and of its
         // pause, a few seconds to arrive.
         let reason = match checks.condition(me, &rivals, self.elected_at) {
             Condition::Slow | Condition::Unreachable => MoveReason::Slow,
-            Condition::PartlyConnected => MoveReason::PartlyConnected,
-            Condition::Healthy | Condition::Unknown => return,
+            Condition::PartlyConnected if is_missing_link_lasting => MoveReason::PartlyConnected,
+            Condition::PartlyConnected | Condition::Healthy | Condition::Unknown => return,
         };
         let preferred = &state.config.preferred_leaders;
         let merit = |node: &NodeId| {
