@@ -1,13 +1,17 @@
 //! A disk that hangs without an error: its node keeps serving, and eventually gives up leadership.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex};
+use std::net::SocketAddr;
+use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::time::Duration;
 
+use raft_core::{ChunkSink, ChunkStore, Envelope, Identity, SnapshotId};
+use raft_net::{Inbox, NetError, PeerList, SendError};
 use raft_runtime::feed::Change;
+use raft_runtime::remote::{Client, Queries, RemoteState};
 use raft_runtime::{
-    Builder, Event, FileStorage, InMemoryStateMachine, Loopback, Outcome, Raft, RaftConfig,
-    RoleName, State,
+    Builder, Consistency, Event, FileStorage, GroupId, InMemoryStateMachine, Loopback,
+    LoopbackTransport, NetStats, NodeId, Outcome, Raft, RaftConfig, RoleName, State, Transport,
 };
 use raft_storage::FileOptions;
 use raft_storage::disk::{Environment, RealDisk};
@@ -44,6 +48,13 @@ impl Hooks for Gate {
 
 /// Prepares three nodes, each with a gate on its disk.
 fn builders(election_timeout: Duration) -> (Vec<Builder>, Vec<Gate>, Vec<TempDir>) {
+    builders_with(election_timeout, |transport| transport)
+}
+
+fn builders_with<T: Transport>(
+    election_timeout: Duration,
+    mut wrap: impl FnMut(LoopbackTransport) -> T,
+) -> (Vec<Builder>, Vec<Gate>, Vec<TempDir>) {
     let network = Loopback::network();
     let directories: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let gates: Vec<Gate> = (0..3).map(|_| Gate::default()).collect();
@@ -58,7 +69,7 @@ fn builders(election_timeout: Duration) -> (Vec<Builder>, Vec<Gate>, Vec<TempDir
         let (root, options) = (directories[at].path(), FileOptions::default());
         let environment = Environment::system().unwrap();
         let storage = FileStorage::open_with(disk, environment, root, options).unwrap();
-        builders.push(Raft::builder(config).storage(storage).transport(network.join()));
+        builders.push(Raft::builder(config).storage(storage).transport(wrap(network.join())));
     }
     (builders, gates, directories)
 }
@@ -128,7 +139,7 @@ async fn a_follower_whose_disk_hangs_gets_the_answer_of_the_leader() {
     nodes[slow].propose("key\0known").await.expect("all three work");
     gates[slow].close();
     nodes[slow].propose_at_leader("key\0meanwhile").await.expect("two are enough");
-    let found = nodes[at].read(raft_runtime::Consistency::Stale, "key").await;
+    let found = nodes[at].read(Consistency::Stale, "key").await;
     assert_eq!(found.expect("the node runs"), "meanwhile");
     gates[slow].open();
     for node in nodes {
@@ -144,7 +155,7 @@ async fn a_node_whose_disk_hangs_serves_writes_and_reads() {
         node.wait_durable(nodes[leader].commit_index()).await.expect("the node runs");
         gates[slow].close();
         let written = node.propose(format!("key\0{value}")).await;
-        let found = node.read(raft_runtime::Consistency::Linearizable, "key").await;
+        let found = node.read(Consistency::Linearizable, "key").await;
         let mut durable = Box::pin(node.wait_durable(node.applied_index()));
         let early = tokio::time::timeout(Duration::ZERO, &mut durable).await;
         gates[slow].open();
@@ -216,6 +227,117 @@ async fn the_feed_waits_for_commands_that_are_applied_but_not_durable() {
     gates[0].open();
     assert!(second.is_ok() && early.is_err());
     assert!(matches!(changes.next().await, Some(Ok((_, Change::Command(3))))));
+    for node in nodes {
+        node.raft().shutdown().await;
+    }
+}
+
+impl Queries for Sum {
+    type Query = ();
+    type Found = u64;
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+}
+
+/// A connection serves only eight reads of a group at a time, and a page of a feed is such a read.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remote_feeds_that_wait_for_the_disk_do_not_block_queries() {
+    let (builders, gates, _directories) = builders(Duration::from_secs(1));
+    let start = |builder: Builder| builder.replicate(Sum(0)).unwrap();
+    let nodes: Vec<_> = builders.into_iter().map(start).collect();
+    let address = nodes[0].serve_clients("127.0.0.1:0", |_, _, _| true).unwrap();
+    let (position, ()) = nodes[0].propose_with_position(1).await.expect("all three work");
+    let client = Client::connect([address]).await.unwrap();
+    let remote: RemoteState<Sum> = client.group(GroupId::ZERO).with_timeout(Duration::from_mins(1));
+    gates[0].close();
+    let written = nodes[0].propose(2).await;
+    let follow = |_| {
+        let mut changes = remote.changes(position);
+        tokio::spawn(async move { changes.next().await })
+    };
+    let feeds: Vec<_> = (0..8).map(follow).collect();
+    // The first queries may overtake the feeds.
+    let queries = async {
+        for _ in 0..20 {
+            remote.query(Consistency::Linearizable, ()).await?;
+        }
+        remote.query(Consistency::Linearizable, ()).await
+    };
+    let sum = queries.await;
+    gates[0].open();
+    written.expect("two are enough");
+    assert_eq!(sum.expect("the feeds leave room for queries"), 3);
+    for feed in feeds {
+        assert!(matches!(feed.await.expect("no panic"), Some(Ok((_, Change::Command(2))))));
+    }
+    for node in nodes {
+        node.raft().shutdown().await;
+    }
+}
+
+/// A transport that shows the test the store from which it would send snapshots.
+struct Exposed {
+    inner: LoopbackTransport,
+    store: Arc<OnceLock<Arc<dyn ChunkStore>>>,
+}
+
+impl Transport for Exposed {
+    fn serve(&self, store: Arc<dyn ChunkStore>) {
+        self.inner.serve(Arc::clone(self.store.get_or_init(|| store)));
+    }
+
+    fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError> {
+        self.inner.start(me, inbox)
+    }
+
+    fn set_roster(&self, peer_list: PeerList) {
+        self.inner.set_roster(peer_list);
+    }
+
+    fn send(&self, envelope: Envelope) -> Result<(), SendError> {
+        self.inner.send(envelope)
+    }
+
+    fn fetch(&self, from: NodeId, group: GroupId, id: SnapshotId, into: Box<dyn ChunkSink>) {
+        self.inner.fetch(from, group, id, into);
+    }
+
+    fn stats(&self) -> NetStats {
+        self.inner.stats()
+    }
+
+    fn local_addr(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    fn stop(&self) {
+        self.inner.stop();
+    }
+}
+
+/// An idle node sends snapshots at full speed, which would delay the clients of this one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_serves_writes_while_its_disk_hangs_is_not_idle() {
+    let mut stores = Vec::new();
+    let (builders, gates, _directories) = builders_with(Duration::from_secs(1), |inner| {
+        let store = Arc::default();
+        stores.push(Arc::clone(&store));
+        Exposed { inner, store }
+    });
+    let start = |builder: Builder| builder.replicate(Sum(0)).unwrap();
+    let nodes: Vec<_> = builders.into_iter().map(start).collect();
+    nodes[0].propose(1).await.expect("all three work");
+    let store = stores[0].get().expect("the node has started");
+    gates[0].close();
+    let mut activities = Vec::new();
+    for _ in 0..3 {
+        activities.push(nodes[0].propose(1).await.map(|()| store.activity()).ok());
+    }
+    gates[0].open();
+    assert!(activities.iter().all(Option::is_some), "two are enough");
+    assert!(activities.windows(2).all(|pair| pair[0] != pair[1]), "{activities:?}");
     for node in nodes {
         node.raft().shutdown().await;
     }

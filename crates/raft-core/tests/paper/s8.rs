@@ -274,3 +274,15 @@ fn s6_4_1_no_clock_is_believed_by_default() {
     let refused = leader.raft.read(leader.now, ReadMode::Lease, Ticket::new(7));
     assert_eq!(refused, Err(ReadError::LeaseDisabled));
 }
+
+/// A host compares the deadline with its clock to find out whether it's short of CPU time.
+#[test]
+fn s6_4_a_pause_that_ended_before_a_read_arrived_does_not_make_the_host_late() {
+    let mut leader = Bench::leading(3);
+    for ticket in [7, 8] {
+        assert!(!read(&mut leader, ReadMode::Linearizable, ticket).is_empty(), "a round begins");
+    }
+    leader.pass(Duration::from_millis(20));
+    leader.raft.read(leader.now, ReadMode::Linearizable, Ticket::new(9)).expect("it leads");
+    assert_eq!(leader.raft.deadline().at, leader.now);
+}
