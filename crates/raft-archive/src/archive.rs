@@ -200,6 +200,19 @@ impl History {
         Ok(Some(String::from_utf8_lossy(&text).replace(char::is_control, "")))
     }
 
+    /// Returns the name of the service that wrote the series. Returns `None` if `raftd` wrote it,
+    /// or if the seals, which record their writer, are missing.
+    ///
+    /// A service's [origin](Self::origin) has the form `node 1 of service NAME on HOST`.
+    pub fn service(&self) -> Result<Option<String>, Error> {
+        // A member of `raftd` can have any name, but its origin always names a cluster.
+        let origin = self.origin()?.filter(|origin| !origin.contains(" of cluster "));
+        let name = |origin: &str| {
+            Some(origin.split_once(" of service ")?.1.rsplit_once(" on ")?.0.to_owned())
+        };
+        Ok(origin.as_deref().and_then(name))
+    }
+
     /// Lists all full backups, and the commands from an entry on, which can be
     /// [`FROM_NEWEST_FULL`].
     pub(crate) fn files(&self, from: u64) -> Result<Listing, Error> {

@@ -92,6 +92,10 @@ pub enum Error {
         /// The affected file and what's wrong with it.
         cause: String,
     },
+    /// A [`Point`](crate::Point) doesn't identify a backup series, or its keys are unusable. The
+    /// string gives the cause and the remedy.
+    #[error("{0}")]
+    Point(String),
 }
 
 impl Error {

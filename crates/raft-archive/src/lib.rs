@@ -1,4 +1,5 @@
-//! Writes and restores the continuous backups of `raftd`, in a directory or an S3 bucket.
+//! Writes and restores the continuous backups of `raftd` and of services, in a directory or an S3
+//! bucket.
 //!
 //! A continuous backup consists of occasional *full backups* of the whole state, and *log files*
 //! that hold the commands committed in between. To restore a revision or a point in time, you load
@@ -83,9 +84,9 @@ pub use self::encryption::{Identities, Recipients};
 pub use self::error::Error;
 pub use self::keeper::{Done, Event, Facts, Job, Keeper, Peer, Report, Schedule, Task, Work};
 pub use self::piece::{Piece, Position, format_time, parse_time};
-pub use self::restore::{Replay, Replayed, Target, Verified};
+pub use self::restore::{Audit, Point, Purpose, Replay, Replayed, Target, Verified};
 pub use self::store::{Content, Location, Store};
-pub use self::tail::Tail;
+pub use self::tail::{ServiceEntry, Tail};
 pub use self::writer::{Cause, Writer};
 
 /// The example of the README is tested.

@@ -4,7 +4,9 @@
 //! have the same entries. A store that fails is no gap. The result is the point that was asked for,
 //! or an error.
 
+mod audit;
 mod plan;
+mod point;
 mod time;
 mod verify;
 
@@ -13,6 +15,8 @@ use std::io::{self, ErrorKind, Read};
 
 use bytes::Bytes;
 
+pub use self::audit::Audit;
+pub use self::point::{Point, Purpose};
 pub use self::verify::Verified;
 use crate::archive::FROM_NEWEST_FULL;
 use crate::chain::{agree, follows};

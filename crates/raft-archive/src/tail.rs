@@ -8,6 +8,7 @@
 //! entry with a random number. Members with equal hashes have the same past. Zero means unknown.
 
 mod ages;
+mod entries;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use parking_lot::Mutex;
 
 use self::ages::Ages;
+pub use self::entries::ServiceEntry;
 use crate::Position;
 use crate::piece::{PIECE_BYTES, RECORD_HEADER_BYTES, Record, check_of, checksum};
 
@@ -63,7 +65,27 @@ struct Commands {
     /// The position after the last command, without its checksum, and where its bytes begin.
     last: (Position, usize),
     hash: u64,
+    hashing: Hashing,
     writes: Ages,
+}
+
+/// Where the chain hash after a command comes from.
+#[derive(Clone, Copy, Debug, Default)]
+enum Hashing {
+    /// It's computed from the previous hash and the command.
+    #[default]
+    Running,
+    /// The command is a [`ServiceEntry`], which contains the hash.
+    OfEntry,
+}
+
+impl Hashing {
+    fn after(self, hash: u64, command: &[u8]) -> u64 {
+        match self {
+            Self::Running => hash_after(hash, command),
+            Self::OfEntry => ServiceEntry::decode(command).map_or(0, |entry| entry.hash),
+        }
+    }
 }
 
 /// A position with its chain hash.
@@ -123,7 +145,8 @@ impl Tail {
         let mut commands = self.0.lock();
         let mut writes = std::mem::take(&mut commands.writes);
         writes.push(write, millis);
-        *commands = Commands { writes, ..Commands::new(start, hash != 0, commands.bytes_max) };
+        let (hashing, bytes_max) = (commands.hashing, commands.bytes_max);
+        *commands = Commands { hashing, writes, ..Commands::new(start, hash != 0, bytes_max) };
     }
 
     /// Adds the command at log entry `index`, which was applied at time `millis` and resulted in
@@ -200,11 +223,12 @@ impl Tail {
         let passed = commands.closed.partition_point(|chunk| chunk.end.index <= index);
         let mut mark = commands.reaches(index).then(|| commands.before(passed))?;
         let mut records = commands.closed.get(passed).map(|it| it.records.clone());
+        let hashing = commands.hashing;
         drop(commands);
         while let Some(record) = records.as_mut().and_then(Record::take)
             && record.index <= index
         {
-            mark = Mark { at: record.position(), hash: hash_after(mark.hash, &record.command) };
+            mark = Mark { at: record.position(), hash: hashing.after(mark.hash, &record.command) };
         }
         Some(mark)
     }
@@ -273,7 +297,7 @@ impl Commands {
     fn push(&mut self, at: Position, command: &[u8]) {
         self.anchor(at.index.saturating_sub(1));
         self.last = (at, self.open.len() + RECORD_HEADER_BYTES);
-        self.hash = hash_after(self.hash, command);
+        self.hash = self.hashing.after(self.hash, command);
         Record::put(&mut self.open, at, command);
         if self.open.len() >= CHUNK_BYTES.min(self.bytes_max / 4) {
             self.close();

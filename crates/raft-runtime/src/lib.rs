@@ -198,6 +198,5 @@ struct Readme;
 #[doc = include_str!("../../../docs/library/large-states.md")]
 #[doc = include_str!("../../../docs/library/state-machines.md")]
 #[doc = include_str!("../../../docs/library/change-feed.md")]
-#[doc = include_str!("../../../docs/library/backup-and-recovery.md")]
 #[cfg_attr(feature = "tls", doc = include_str!("../../../docs/library/clients.md"))]
 struct Guide;

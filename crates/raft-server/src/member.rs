@@ -51,10 +51,10 @@ use raft_api::etcdserverpb::{self as pb, AlarmType, ResponseHeader};
 use raft_api::tonic::Status;
 use raft_kv::{Limits, Query, RangeRequest, SharedStore};
 use raft_runtime::{ClusterId, Consistency, NodeId, Raft, ReadError, WriteError};
+use raft_service::backups::driver::{Peers, Scheduler};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::backups::Backups;
 use self::cluster_flag::ClusterFlag;
 use self::freshness::{CatchUp, Freshness};
 use self::marker::Marker;
@@ -120,8 +120,8 @@ pub struct Member {
     /// Limits how many backups can be sent at the same time.
     pub backups: Arc<Semaphore>,
     /// The backups to `--backup-url`.
-    pub(crate) continuous_backups: Option<Arc<Backups>>,
-    pub(crate) backup_peers: backups::peers::Peers,
+    pub(crate) continuous_backups: Option<Arc<Scheduler>>,
+    pub(crate) backup_peers: Peers,
     /// What this member has decided by itself.
     pub(crate) decisions: Decisions,
     /// Whether its next snapshot is incremental.

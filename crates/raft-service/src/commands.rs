@@ -5,6 +5,7 @@
 
 mod check_config;
 mod recover;
+mod restore;
 mod serve;
 
 use std::io::{self, Write as _};
@@ -38,9 +39,13 @@ pub(crate) fn run<H: Clone + Send + Sync + 'static>(service: Service<H>) -> Exit
         }
         // A person reads the output of the other commands.
         logging::start(LogLevel::Warn, LogFormat::Text);
+        if command == restore::VERIFY {
+            return restore::verify(service.restorer(), &settings, arguments);
+        }
         let config = service.config(settings)?;
         match command {
             check_config::NAME => check_config::run(&config),
+            restore::RESTORE => restore::restore(name, service.restorer(), &config, arguments),
             recover::NAME => recover::run(name, &config, arguments),
             other => unreachable!("clap accepted the unknown command {other}"),
         }
@@ -67,7 +72,13 @@ fn command_line<H>(service: &Service<H>) -> Command {
     let mut flags = vec![file.help("File with one setting per line, written as name = value")];
     let rows = table::all(&service.own_settings).into_iter();
     flags.extend(rows.map(|(heading, row)| flag(row).help_heading(heading)));
-    let commands = [serve::command(), check_config::command(), recover::command()];
+    let commands = [
+        serve::command(),
+        check_config::command(),
+        restore::restore_command(),
+        restore::verify_command(),
+        recover::command(),
+    ];
     Command::new(service.name)
         .version(service.version)
         .subcommand_required(true)

@@ -5,6 +5,7 @@
 //! It reports all problems together, so that an operator can fix them in one round.
 
 mod admin;
+mod backups;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use raft_runtime::{
 
 use self::admin::AdminSettings;
 use self::values::{Values, is_address};
+use crate::backups::{BackupConfig, check_complete};
 use crate::error::ServiceError;
 use crate::error_chain::chain;
 use crate::logging::{LogFormat, LogLevel};
@@ -42,6 +44,8 @@ pub struct Config {
     pub log_level: LogLevel,
     /// The form of a log line.
     pub log_format: LogFormat,
+    /// The settings for continuous backups, or `None` if they're off.
+    pub backups: Option<BackupConfig>,
     pub(crate) clients: Option<ClientPort>,
     pub(crate) admin: Option<AdminSettings>,
     pub(crate) settings: Settings,
@@ -74,6 +78,7 @@ impl Config {
         let admin = AdminSettings::read(&mut values);
         let listen_monitoring = values.address("listen_monitoring");
         let (log_level, log_format) = log_options(&mut values);
+        let backups = backups::read(&mut values, data_dir.as_deref());
 
         let problems = values.problems;
         match (raft, data_dir, peers) {
@@ -85,6 +90,7 @@ impl Config {
                 listen_monitoring,
                 log_level,
                 log_format,
+                backups,
                 clients,
                 admin,
                 settings,
@@ -121,6 +127,9 @@ impl Config {
         if let Some(admin) = &self.admin {
             admin.port().check()?;
         }
+        let opened = self.backups.as_ref().map(BackupConfig::open).transpose();
+        opened.map_err(ServiceError::io("cannot use backup_url"))?;
+        check_complete(&self.data_dir)?;
         self.check_data_dir()
     }
 

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use raft_runtime::{Identity, StartError};
 
 use crate::admin::AdminError;
+use crate::backups::RestoreError;
 use crate::recovery::fence::Fence;
 
 /// An error of any type, as an application's task returns it.
@@ -49,6 +50,9 @@ pub enum ServiceError {
     /// The administration port can't be opened.
     #[error(transparent)]
     Admin(#[from] AdminError),
+    /// A backup can't be restored, or an earlier restore hasn't finished.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
     /// The operating system failed a request, such as opening a port or a file.
     #[error("{what}")]
     Io {
@@ -89,6 +93,7 @@ impl ServiceError {
             | Self::Recovered { .. }
             | Self::Start(_)
             | Self::Admin(_)
+            | Self::Restore(_)
             | Self::Io { .. }
             | Self::Failed(_)
             | Self::Halted(_)

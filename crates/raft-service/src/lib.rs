@@ -61,4 +61,5 @@ pub use self::service::Service;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/library/production.md")]
 #[doc = include_str!("../../../docs/library/administration.md")]
+#[doc = include_str!("../../../docs/library/backup-and-recovery.md")]
 struct Guide;

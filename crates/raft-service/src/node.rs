@@ -8,9 +8,10 @@ use tokio::net::TcpListener;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::admin::{AdminError, AdminPort, NewMember};
+use crate::backups::{BackupPlan, BackupStatus, Backups};
 use crate::commands::variable_prefix;
 use crate::config::Config;
-use crate::console::{Console, Machine};
+use crate::console::{BackupSummary, Console, Machine};
 use crate::error::{BoxError, ServiceError};
 use crate::monitoring::Monitor;
 use crate::service::Service;
@@ -22,6 +23,7 @@ pub struct Node<H> {
     handle: H,
     raft: Raft,
     monitor: Monitor,
+    backups: Backups,
     config: Arc<Config>,
 }
 
@@ -39,6 +41,11 @@ impl<H> Node<H> {
     /// Returns the node's metrics and health probes.
     pub fn monitor(&self) -> &Monitor {
         &self.monitor
+    }
+
+    /// Returns the node's continuous backups, which do nothing without `backup_url`.
+    pub fn backups(&self) -> &Backups {
+        &self.backups
     }
 
     /// Returns the node's settings.
@@ -75,8 +82,12 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
 
         let (config, replicate, adjust) = (Arc::new(config), self.replicate, self.adjust_builder);
         let own = Arc::clone(&config);
+        let plan =
+            BackupPlan::open(self.name, config.backups.as_ref(), &config.raft, &config.data_dir);
+        let mut plan = plan.map_err(ServiceError::io("cannot use backup_url"))?;
+        let builder = plan.builder(config.raft.clone());
         let loading = spawn_blocking(move || {
-            let builder = Raft::builder(own.raft.clone())
+            let builder = builder
                 .storage(FileStorage::open(&own.data_dir).map_err(StartError::Storage)?)
                 .transport(TcpTransport::new(own.peers.clone()));
             replicate(adjust(builder), &own.data_dir)
@@ -89,7 +100,15 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
             raft.shutdown().await;
             return Err(error.into());
         }
-        let console = Console::new(&raft).with_name(self.name, self.version);
+        let backups = plan.start(&raft);
+        let mut console = Console::new(&raft).with_name(self.name, self.version);
+        if config.backups.is_some() {
+            let shown = backups.clone();
+            console = console.with_backups(move || {
+                let BackupStatus { lag, failure, .. } = shown.status();
+                Some(BackupSummary { lag, failure })
+            });
+        }
         let admin = match serve_administrators(&config, console) {
             Ok(admin) => admin,
             Err(error) => {
@@ -99,7 +118,9 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
         };
 
         let monitor = Monitor::new(raft.clone());
-        let node = Node { handle, raft, monitor, config };
+        let measured = backups.clone();
+        monitor.add_metrics(move |out| measured.write_metrics(out));
+        let node = Node { handle, raft, monitor, backups, config };
         let mut running = Running { node: node.clone(), tasks: JoinSet::new(), admin };
         running.spawn(node.monitor.clone().watch_certificates(node.config.tls_in_use()));
         if let Some(listener) = monitoring {
@@ -167,7 +188,7 @@ impl<H> Running<H> {
             }
         };
         notify("STOPPING=1");
-        raft.shutdown().await;
+        self.node.backups.shut_down_node().await;
         self.tasks.shutdown().await;
         if let Some(admin) = self.admin.take() {
             admin.closed().await;

@@ -13,6 +13,7 @@ use raft_runtime::database::{Database, ReplicatedDatabase};
 use raft_runtime::remote::{Action, Caller, DatabaseQueries, Listener, Queries};
 use raft_runtime::{Builder, FatalError, Raft, Replicated, Settings, StartError, State};
 
+use crate::backups::Restorer;
 use crate::config::Config;
 use crate::config::table::{self, Setting};
 use crate::error::{BoxError, ServiceError};
@@ -47,6 +48,7 @@ pub struct Service<H> {
     pub(crate) own_settings: Vec<Setting>,
     /// Starts the node, given its builder and its data directory.
     pub(crate) replicate: Replicate<H>,
+    restorer: Restorer,
     pub(crate) raft_of: fn(&H) -> &Raft,
     pub(crate) adjust_builder: Box<dyn FnOnce(Builder) -> Builder + Send>,
     pub(crate) serve_clients: Option<ServeClients<H>>,
@@ -65,7 +67,11 @@ impl<S: State> Service<Replicated<S>> {
     /// `name` is the name of the program. It's also the prefix of the environment variables, so a
     /// service named `stock` reads `STOCK_DATA_DIR`.
     pub fn state(name: &'static str, initial: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        Self::new(name, Box::new(move |builder, _| builder.replicate(initial())), Replicated::raft)
+        let initial = Arc::new(initial);
+        let own = Arc::clone(&initial);
+        let restorer = Restorer::for_state(name, move || own());
+        let replicate: Replicate<_> = Box::new(move |builder, _| builder.replicate(initial()));
+        Self::new(name, replicate, Replicated::raft, restorer)
     }
 }
 
@@ -103,11 +109,13 @@ impl<D: Database> Service<ReplicatedDatabase<D>> {
             })?;
             open(&directory).map_err(Into::into)
         });
+        let own = Arc::clone(&open);
+        let restorer = Restorer::for_database(name, move |scratch: &Path| own(scratch));
         let replicate = move |builder: Builder, data_dir: &Path| {
             let data_dir = data_dir.to_owned();
             builder.replicate_database(move || open(&data_dir))
         };
-        Self::new(name, Box::new(replicate), ReplicatedDatabase::raft)
+        Self::new(name, Box::new(replicate), ReplicatedDatabase::raft, restorer)
     }
 }
 
@@ -126,12 +134,18 @@ impl<D: DatabaseQueries> Service<ReplicatedDatabase<D>> {
 }
 
 impl<H: Clone + Send + Sync + 'static> Service<H> {
-    fn new(name: &'static str, replicate: Replicate<H>, raft_of: fn(&H) -> &Raft) -> Self {
+    fn new(
+        name: &'static str,
+        replicate: Replicate<H>,
+        raft_of: fn(&H) -> &Raft,
+        restorer: Restorer,
+    ) -> Self {
         Self {
             name,
             version: "(unknown version)",
             own_settings: Vec::new(),
             replicate,
+            restorer,
             raft_of,
             adjust_builder: Box::new(|builder| builder),
             serve_clients: None,
@@ -185,6 +199,12 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
     /// `#[tokio::main]`.
     pub fn main(self) -> ExitCode {
         crate::commands::run(self)
+    }
+
+    /// Returns the [`Restorer`] that the `restore` and `verify-backup` commands use, for an
+    /// application that has its own command line.
+    pub fn restorer(&self) -> Restorer {
+        self.restorer.clone()
     }
 
     /// Returns empty settings that accept all of this service's names. Add your sources to them,

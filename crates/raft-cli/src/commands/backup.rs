@@ -1,10 +1,12 @@
 //! `backup`: the continuous backups in a directory or a bucket. It needs no member.
 
+mod service;
+
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 
 use clap::{Args, Subcommand};
-use raft_archive::{Archive, Location, Recipients};
+use raft_archive::{Archive, Location, Point, Purpose, Recipients, Target, parse_time};
 use tokio::task::spawn_blocking;
 
 use super::snapshot::restore::run_raftd;
@@ -35,6 +37,10 @@ pub(crate) enum BackupCommand {
     /// This command runs raftd, which must be in the same directory as raftctl or in your PATH. The
     /// test restore needs as much memory as a member does. It writes nothing to disk except
     /// temporary files for large values, which go in TMPDIR.
+    ///
+    /// For the backups of a service, this command needs no other program. It checks every file and
+    /// the links between the files, but only the service's own `verify-backup` command can apply
+    /// the data.
     #[command(after_help = "Example:\n  raftctl backup verify /srv/backups --identity key.txt")]
     Verify {
         /// Backup location, as set by the cluster's --backup-url
@@ -63,8 +69,8 @@ pub(crate) enum BackupCommand {
 /// A point of the backups; the newest by default.
 #[derive(Args, Debug)]
 pub(crate) struct PointArgs {
-    /// Use the state immediately after this revision was written
-    #[arg(long, value_name = "N")]
+    /// Use the state immediately after this revision was written. For a service, that's a log index
+    #[arg(long, value_name = "N", alias = "to-index")]
     to_revision: Option<OsString>,
     /// Use the state at this time, such as 2026-03-01T12:00:00Z
     #[arg(long, value_name = "TIME")]
@@ -79,15 +85,57 @@ pub(crate) struct PointArgs {
 }
 
 impl PointArgs {
-    fn run(self, verb: &str, places: &[OsString], format: Format) -> Result<Report, CliError> {
+    /// Checks the backups of a service here, and leaves all others to raftd. This method blocks.
+    fn verify(&self, url: &OsString, format: Format) -> Result<Report, CliError> {
+        let run_raftd = || self.run("verify", std::slice::from_ref(url), format);
+        let found = self.point(url).and_then(|point| {
+            let failed = |error| CliError::Backups(format!("{}: {error}", point.location));
+            let series = point.series(Purpose::Verify, &mut |_, _| false).map_err(failed)?;
+            let service = series.service().map_err(failed)?;
+            Ok((point, series, service))
+        });
+        match found {
+            Ok((point, series, Some(name))) => service::verify(&point, &series, &name, format),
+            Ok((_, _, None)) => run_raftd(),
+            // raftd waits for a busy location, so it gets a chance. This call returns only if raftd
+            // isn't installed, and then our own error is the more useful one.
+            Err(error) => run_raftd().map_err(|_| error),
+        }
+    }
+
+    fn point(&self, url: &OsString) -> Result<Point, CliError> {
+        let text = |word: &OsString| word.to_string_lossy().into_owned();
+        let target = match (self.to_revision.as_ref().map(text), self.to_time.as_ref().map(text)) {
+            (None, None) => Ok(Target::Newest),
+            (Some(revision), None) => revision
+                .parse()
+                .map(Target::Revision)
+                .map_err(|_| format!("--to-revision {revision:?} is invalid; use a number")),
+            (None, Some(time)) => parse_time(&time).map(Target::Time).ok_or_else(|| {
+                format!("--to-time {time:?} is invalid; use a time such as 2026-03-01T12:00:00Z")
+            }),
+            (Some(_), Some(_)) => {
+                Err("--to-revision and --to-time cannot be combined; remove one of them".into())
+            }
+        };
+        let location = text(url).parse();
+        Ok(Point {
+            location: location.map_err(|error| CliError::Usage(format!("invalid URL: {error}")))?,
+            history: self.history.as_ref().map(|name| text(name).trim_end_matches('/').to_owned()),
+            target: target.map_err(CliError::Usage)?,
+            identity: self.identity.as_ref().map(Into::into),
+        })
+    }
+
+    fn run(&self, verb: &str, places: &[OsString], format: Format) -> Result<Report, CliError> {
         let mut words = [&["backup".into(), verb.into()], places].concat();
         for (flag, value) in [
-            ("--to-revision", self.to_revision),
-            ("--to-time", self.to_time),
-            ("--history", self.history),
-            ("--identity", self.identity),
+            ("--to-revision", &self.to_revision),
+            ("--to-time", &self.to_time),
+            ("--history", &self.history),
+            ("--identity", &self.identity),
         ] {
-            words.extend(value.into_iter().flat_map(|value| [flag.into(), value]));
+            words.extend(value.iter().flat_map(|value| [flag.into(), value.clone()]));
         }
         words.extend((format.write_out == WriteOut::Json).then(|| "--json".into()));
         run_raftd(&format!("backup {verb}"), words)
@@ -109,7 +157,10 @@ pub(crate) struct ListArgs {
 pub(crate) async fn run(format: Format, command: BackupCommand) -> Result<Report, CliError> {
     let url = match command {
         BackupCommand::List(ListArgs { url }) => url,
-        BackupCommand::Verify { url, point } => return point.run("verify", &[url], format),
+        BackupCommand::Verify { url, point } => {
+            let verified = spawn_blocking(move || point.verify(&url, format)).await;
+            return verified.unwrap_or_else(|error| Err(CliError::Backups(error.to_string())));
+        }
         BackupCommand::Export { url, file, point } => {
             return point.run("export", &[url, file], format);
         }

@@ -23,6 +23,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+pub use raft_archive::Point;
 use raft_backup::{Backup, Fault, HASH_BYTES, Hash, verify};
 use raft_etcd::{DatabaseError, MemberError, check_path};
 use raft_kv::Values;
@@ -36,7 +37,6 @@ use sha2::{Digest as _, Sha256};
 
 use self::etcd::TakenOver;
 use self::files::Files;
-pub use self::point::Point;
 use crate::clock;
 use crate::commands::data_dir::{keep_etcd_out, link_log};
 use crate::commands::huge_pages::Loading;
@@ -146,7 +146,7 @@ impl RestoreOptions {
         let flags = if file.is_some() { &arguments[1..] } else { arguments };
         let (mut parsed, warnings) =
             Config::read(flags, environment, &[&OWN[..], &point::FLAGS].concat());
-        let point = Point::read(file.map(String::as_str), &mut parsed);
+        let point = point::read(file.map(String::as_str), &mut parsed);
         let data_dir = parsed.text(FROM_DATA_DIR.name).map(PathBuf::from);
         match (file, &data_dir) {
             (None, None) => {
@@ -654,7 +654,7 @@ fn lock(directory: &Path) -> io::Result<File> {
 /// Verifies and reads all of the backup.
 fn read(options: &RestoreOptions, files: Option<&Files>) -> Result<Source, RestoreError> {
     if let Some(point) = &options.point {
-        return point.restore(files);
+        return point::restore(point, files);
     }
     let values = files.map(|files| &files.values);
     let taken_over = if options.is_etcd_data_dir {

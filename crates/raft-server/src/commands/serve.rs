@@ -20,6 +20,7 @@ use raft_runtime::{
     Disk as _, FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember, NodeId,
     Raft, RaftConfig, RealDisk, Restored, SnapshotPolicy, StartError, Storage as _,
 };
+use raft_service::backups::driver::{self, Exit, FirstStart, Peers, Scheduler, back_up};
 use raft_service::open_files::raise_limit;
 use raft_service::systemd::notify;
 use tokio::sync::{Semaphore, watch};
@@ -39,8 +40,7 @@ use crate::frontend::accept::{ClientListener, DRAIN_TIME_MAX, accept};
 use crate::frontend::handshake::{ClientPort, Scope};
 use crate::frontend::listener::Listener;
 use crate::frontend::worker_pool::WorkerPool;
-use crate::member::backups::peers::Peers;
-use crate::member::backups::{self, Backups, back_up, look_before_founding};
+use crate::member::backups;
 use crate::member::corruption_check::compare_data;
 use crate::member::fitness::{Fitness, Reason, lead_only_while_applying};
 use crate::member::freshness::{CatchUp, follow_cluster};
@@ -115,7 +115,7 @@ async fn run_node(
     config.ports.prepare().map_err(ServeError::Certificate)?;
     let keyring = config.ports.clients.clone().map(Keyring::open).transpose();
     let keyring = keyring.map_err(ServeError::Keyring)?;
-    let backups = config.backups.as_ref().map(Backups::open).transpose();
+    let backups = config.backups.as_ref().map(backups::open).transpose();
     let backups = backups.map_err(ServeError::Backups)?.map(Arc::new);
     let Identified { storage, identity, is_empty, is_restored } = tokio::select! {
         biased;
@@ -126,7 +126,8 @@ async fn run_node(
     let checks_backups = is_empty && config.healing.is_some() && !is_nested;
     let to_check = backups.clone().filter(|_| checks_backups);
     let other_data = || {
-        let may_have_backups = to_check.as_ref().is_some_and(|backups| !backups.state().is_unused);
+        let may_have_backups =
+            to_check.as_ref().is_some_and(|backups| backups.first_start() != FirstStart::Allowed);
         if is_nested || may_have_backups { OtherData::Possible } else { OtherData::RuledOut }
     };
     let (disk, process) = (storage.identity(), Arc::clone(&starter.process));
@@ -188,7 +189,8 @@ async fn stop_node(member: &Arc<Member>, mut acceptors: JoinSet<()>, end: Option
     let drained = async { while acceptors.join_next().await.is_some() {} };
     // A thread that hangs must not keep the member from stopping.
     _ = tokio::time::timeout(2 * DRAIN_TIME_MAX, drained).await;
-    backups::finish(member, end == Some(End::Stopped)).await;
+    driver::finish(member, if end == Some(End::Stopped) { Exit::Clean } else { Exit::Abrupt })
+        .await;
     member.raft.shutdown().await;
     // Leak the store: dropping millions of keys takes seconds, and the system frees the memory of a
     // process at once.
@@ -226,7 +228,10 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     let mut background = JoinSet::new();
     background.spawn(back_up(Arc::clone(member)));
     if let Some(backups) = member.continuous_backups.clone().filter(|_| looks_for_backups) {
-        background.spawn(look_before_founding(Arc::clone(member), backups));
+        let own = Arc::clone(member);
+        background.spawn(async move {
+            backups.look_before_bootstrap(&*own, own.config.election_timeout).await;
+        });
     }
     if member.config.compacts_to_fit {
         let own = Arc::clone(member);
@@ -334,7 +339,7 @@ fn log_start(config: &Config, identity: MemberIdentity) {
 
 fn machine_for(
     config: &Config,
-    backups: Option<&Backups>,
+    backups: Option<&Scheduler>,
     files: &ValueFiles,
     member: &Doorkeeper,
 ) -> Machine {
@@ -342,7 +347,7 @@ fn machine_for(
     Machine {
         tokens: Tokens::new(config.users.token_ttl),
         metrics: Arc::new(metrics),
-        tail: backups.map(|backups| backups.tail.clone()),
+        tail: backups.map(|backups| backups.tail().clone()),
         audits: !config.audit_prefixes.is_empty(),
         value_files: config.value_memory.map(|memory| values::ValueSettings {
             cache_bytes: memory.cache_bytes,
@@ -360,7 +365,7 @@ fn start_node(
     config: Config,
     storage: FileStorage,
     (identity, raft): (MemberIdentity, RaftConfig),
-    continuous_backups: Option<Arc<Backups>>,
+    continuous_backups: Option<Arc<Scheduler>>,
     process: Arc<Process>,
 ) -> Result<(Arc<Member>, Host), ServeError> {
     let (value_files, doorkeeper) = (ValueFiles::default(), Doorkeeper::default());

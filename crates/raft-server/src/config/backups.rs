@@ -2,49 +2,13 @@
 
 use std::time::Duration;
 
-use raft_archive::{Archive, Location, Recipients, Retention};
+use raft_archive::{Location, Recipients, Retention};
+pub use raft_service::backups::BackupConfig;
 
 use super::addresses::words;
 use super::clients::time;
 use super::flag_table::{Group, WORKING, flag};
 use super::go_flags::Parsed;
-
-/// The settings for continuous backups: where they go, how often they run, and how long they're
-/// kept.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupConfig {
-    /// The directory or bucket that holds the backups.
-    pub location: Location,
-    /// The time between two full backups. Default 1 h.
-    pub interval: Duration,
-    /// Whether `interval` grows with the size of the store. This is the case if
-    /// `--incremental-snapshots` is set and `--backup-interval` isn't.
-    pub grows_interval: bool,
-    /// How often newly committed log entries are backed up. Defaults to 3 s.
-    pub log_interval: Duration,
-    /// Which backups to keep. Defaults to three days, with at most 100 full backups.
-    pub retention: Retention,
-    /// The public keys to encrypt backups to. By default, backups aren't encrypted.
-    pub recipients: Recipients,
-}
-
-/// The default interval is meant for stores up to this size.
-const INTERVAL_BYTES: u64 = 2 << 30;
-
-impl BackupConfig {
-    /// The time between two full backups of a store of this size. A longer one keeps the retained
-    /// backups of a large store at the size of those of a small one.
-    pub(crate) fn interval_for(&self, store_bytes: u64) -> Duration {
-        let times =
-            if self.grows_interval { (store_bytes / INTERVAL_BYTES).clamp(1, 24) } else { 1 };
-        self.interval * u32::try_from(times).unwrap_or(1)
-    }
-
-    /// Prepares the access to the store, without a request to it.
-    pub(crate) fn open(&self) -> std::io::Result<Archive> {
-        Ok(Archive::new(self.location.open()?, self.recipients.clone()))
-    }
-}
 
 /// Reads the flags; `None` without `--backup-url`.
 pub(super) fn backups(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Option<BackupConfig> {
@@ -59,11 +23,14 @@ pub(super) fn backups(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Option
     let recipients = Recipients::parse(words(parsed.text("backup-recipients").unwrap_or_default()));
     let recipients = recipients.map_err(|error| format!("--backup-recipients is invalid: {error}"));
     parsed.problems.extend(location.clone().err().into_iter().chain(recipients.clone().err()));
-    let interval = positive_time(parsed, "backup-interval", Duration::from_hours(1));
-    let log_interval = positive_time(parsed, "backup-log-interval", Duration::from_secs(3));
+    // The other flags are checked even if the location is invalid, so that all problems are listed.
+    let default = BackupConfig::new(Location::Directory(".".into()));
+    let interval = positive_time(parsed, "backup-interval", default.interval);
+    let log_interval = positive_time(parsed, "backup-log-interval", default.log_interval);
+    let count = default.retention.count;
     let retention = Retention {
-        count: parsed.number(flag("backup-retention-count"), 100, (0, usize::MAX)),
-        age: time(parsed, "backup-retention-age", Duration::from_hours(72)).unwrap_or_default(),
+        count: parsed.number(flag("backup-retention-count"), count, (0, usize::MAX)),
+        age: time(parsed, "backup-retention-age", default.retention.age).unwrap_or_default(),
     };
     let (location, recipients) = (location.ok()?, recipients.ok()?);
     let grows_interval =

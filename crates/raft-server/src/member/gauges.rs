@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use raft_api::etcdserverpb::AlarmType;
 use raft_runtime::{Membership, NetStats, NodeId, RoleName, SnapshotStats, Status, StorageStats};
+use raft_service::backups::BackupStatus;
 use raft_service::monitoring::failures_tolerated;
 
 use crate::config::CLUSTER_VERSION;
@@ -26,10 +27,12 @@ impl Member {
         self.refresh_store();
         self.refresh_values();
         metrics.show_features(self.config.checks);
-        let report = self.continuous_backups.as_ref().map(|backups| backups.report(self));
-        let lag = report.as_ref().map(|it| it.lag).or_else(|| self.backup_peers.lag());
-        metrics.backup_lag.set(lag.unwrap_or_default().as_secs_f64());
-        metrics.backup_overdue.set(report.map_or(0.0, |it| it.full_overdue.as_secs_f64()));
+        let backups = BackupStatus::of(self);
+        metrics.backup_lag.set(backups.lag.as_secs_f64());
+        metrics.backup_overdue.set(backups.full_overdue.as_secs_f64());
+        metrics.backup_failures.raise_to(backups.counts.failures);
+        metrics.backup_gaps.raise_to(backups.counts.gaps);
+        metrics.full_backups.raise_to(backups.counts.full_backups);
         *metrics.node.lock() = measured.families();
     }
 

@@ -22,11 +22,11 @@ use raft_runtime::{
     Change, ChangeRequest, ClusterId, EntryId, Identity, Membership, NodeId, Promotion, Trouble,
     request_as_guest,
 };
+use raft_service::backups::driver::PeerReport;
 use tokio::time::{sleep, timeout};
 
 use self::rules::Rules;
 use super::Member;
-use super::backups::peers::Told;
 use super::cluster_flag::ClusterFlag;
 use super::join::{Found, add_command, ids_at, must_be_free, other_addresses, probe_all};
 use super::moves::{Finding, Report};
@@ -100,7 +100,7 @@ pub(super) struct Answer {
     #[prost(string, repeated, tag = "10")]
     pub(super) found: Vec<String>,
     #[prost(message, optional, tag = "11")]
-    pub(super) backups: Option<Told>,
+    pub(super) backups: Option<PeerReport>,
     /// The response to the report of a move.
     #[prost(message, optional, tag = "12")]
     pub(super) finding: Option<Finding>,
@@ -270,7 +270,7 @@ pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
     let has_leader = member.raft.leader().is_some();
     let mut found = member.process.suspects();
     found.retain(|_| membership.id() == EntryId::ZERO);
-    let backups = Some(Told::by(&member));
+    let backups = Some(PeerReport::of(&*member));
     Answer { is_empty, process, has_leader, voters, found, backups, ..answer }
         .encode_to_vec()
         .into()

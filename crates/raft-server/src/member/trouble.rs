@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_runtime::{Decision, EntryId, Extent, NodeId, Refusal, RefusalCode, Trouble};
+use raft_service::backups::driver::FirstStart;
 use time::OffsetDateTime;
 use tokio::time::sleep;
 
@@ -178,7 +179,10 @@ impl Member {
     /// Why its peers or the backups keep this empty member from founding a cluster, if they do.
     fn objection(&self) -> Option<String> {
         let of_peers = self.process.objection.lock().clone();
-        of_peers.or_else(|| self.continuous_backups.as_ref()?.state().objection)
+        of_peers.or_else(|| match self.continuous_backups.as_ref()?.first_start() {
+            FirstStart::Refused(objection) => Some(objection),
+            FirstStart::Unknown | FirstStart::Allowed => None,
+        })
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -33,6 +33,7 @@ pub(crate) const SECTIONS: &[(&str, &[Setting])] = &[
     ("Clients", CLIENTS),
     ("Monitoring", MONITORING),
     ("Administration", ADMINISTRATION),
+    ("Backups", BACKUPS),
 ];
 
 #[rustfmt::skip]
@@ -84,6 +85,16 @@ const ADMINISTRATION: &[Setting] = &[
     setting("admin_ca_file", "FILE", "CA that signs the administrators' certificates"),
     setting("admin_allowed_names", "LIST", "Common names of the administrators' certificates"),
     setting("admin_plaintext", SWITCH, "Let anyone on this machine administer, without TLS"),
+];
+
+#[rustfmt::skip]
+pub(super) const BACKUPS: &[Setting] = &[
+    setting("backup_url", "URL", "Directory or s3://BUCKET/PREFIX for continuous backups"),
+    setting("backup_interval", "TIME", "Time between full backups [default: 1h]"),
+    setting("backup_log_interval", "TIME", "How often new writes are backed up [default: 3s]"),
+    setting("backup_retention_age", "TIME", "How long to keep backups, or 0 [default: 72h]"),
+    setting("backup_retention_count", "NUMBER", "Full backups to keep, 0 for all [default: 100]"),
+    setting("backup_recipients", "LIST", "Public keys from age-keygen to encrypt backups for"),
 ];
 
 /// Returns every setting with its heading, including those that the application has declared.

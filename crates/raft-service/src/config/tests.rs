@@ -46,6 +46,10 @@ fn each_mistake_has_one_message() {
         ("members = 1=127.0.0.1:7000, 2=http://b:7000", "invalid address \"http://b:7000\" of 2"),
         ("id = 2", "members has no address for this node"),
         ("log_level = loud", "expected debug, info, warn, or error"),
+        ("backup_url = ftp://host/backups", "invalid backup_url"),
+        ("backup_url = data/backups", "is inside data_dir"),
+        ("backup_url = /backups\nbackup_interval = 0", "expected a time above zero"),
+        ("backup_url = /backups\nbackup_recipients = key", "invalid backup_recipients"),
         ("datadir = data", "a.conf:4: unknown setting datadir"),
     ] {
         let problems = problems(&format!("{ALONE}{line}"));
@@ -90,5 +94,13 @@ fn administration_is_off_unless_it_is_secured_or_explicitly_local() {
     ] {
         let problems = problems(&format!("{ALONE}listen_admin = {address}\n{lines}"));
         assert!(problems.len() == 1 && problems[0].contains(expected), "{lines}: {problems:?}");
+    }
+}
+
+#[test]
+fn the_manual_describes_every_setting_of_backups() {
+    let manual = include_str!("../../../../docs/library/backup-and-recovery.md");
+    for row in table::BACKUPS {
+        assert!(manual.contains(&format!("`{}`", row.name)), "{}", row.name);
     }
 }

@@ -59,6 +59,7 @@ mod replacing;
 mod self_operation;
 mod service;
 mod service_admin;
+mod service_backups;
 mod stop;
 mod system_calls;
 #[path = "../../../../crates/raft-core/tests/support/thorough.rs"]

@@ -9,10 +9,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use raft_archive::{Target, Verified, format_time};
+use raft_archive::{Purpose, Verified, format_time};
 use serde_json::{Value, json};
 
-use super::point::{FLAGS, IfSeveral};
+use super::point::{self, FLAGS};
 use super::{Files, Point, Source};
 use crate::api::backup::database;
 use crate::commands::huge_pages::Loading;
@@ -62,7 +62,7 @@ impl DrillOptions {
                 return Err(ConfigError { violations: vec![text.to_owned()] });
             }
         };
-        match Point::at(url, &mut parsed).filter(|_| parsed.problems.is_empty()) {
+        match point::at(url, &mut parsed).filter(|_| parsed.problems.is_empty()) {
             Some(point) => Ok(Self { point, file, is_json: parsed.is_on(JSON.name) }),
             None => Err(ConfigError { violations: parsed.problems }),
         }
@@ -70,13 +70,7 @@ impl DrillOptions {
 
     fn verify(&self) -> Result<(), String> {
         let files = Files::temporary();
-        // A scheduled check can't know the name of the history that a restore starts. A revision or
-        // a time, however, can exist in several histories with different contents.
-        let if_several = match self.point.target {
-            Target::Newest => IfSeveral::UseNewest,
-            Target::Revision(_) | Target::Time(_) => IfSeveral::Fail,
-        };
-        let (history, keys, mut state) = self.point.open(files.as_ref(), if_several)?;
+        let (history, keys, mut state) = point::open(&self.point, files.as_ref(), Purpose::Verify)?;
         let Verified { replayed, has_damage, is_chained, compared, .. } =
             history.verify(self.point.target, &keys, &mut state).map_err(|it| it.to_string())?;
         let (at, name) = (replayed.at, history.name());
@@ -133,7 +127,7 @@ impl DrillOptions {
         options.read(true).write(true).create_new(true).mode(0o600);
         // A wrong path shows before the long replay, and an interrupted replay leaves no file.
         options.open(&partial).and_then(|_| fs::remove_file(&partial)).map_err(failed)?;
-        let restored = self.point.restore(Files::temporary().as_ref());
+        let restored = point::restore(&self.point, Files::temporary().as_ref());
         let written = restored.map_err(|error| error.to_string()).and_then(|source| {
             options
                 .open(&partial)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use raft_api::EtcdError;
 use raft_api::tonic::Status;
 use raft_runtime::Decision;
+use raft_service::backups::BackupStatus;
 use raft_service::console::{self, Machine, Wording};
 use serde_json::{Value, json};
 
@@ -66,7 +67,7 @@ fn values(member: &Member) -> Option<Value> {
 
 /// The state of continuous backups, if this member has the flag.
 fn backups(member: &Member) -> Option<Value> {
-    let state = member.continuous_backups.as_ref()?.report(member);
+    let state = member.continuous_backups.as_ref().map(|_| BackupStatus::of(member))?;
     Some(json!({ "lag": millis(state.lag), "failure": state.failure }))
 }
 

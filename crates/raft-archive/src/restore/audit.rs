@@ -1,0 +1,83 @@
+//! Checks every file of a series against its seal, and every link between the files.
+//!
+//! A test restore reads only the files that lead to one point, and it needs the private key. An
+//! audit reads all files as they're stored, so it also notices a corrupted file from yesterday that
+//! only a restore to yesterday would need.
+
+use crate::chain::Chains;
+use crate::seal::File;
+use crate::{Error, History, Position};
+
+/// The result of [`History::audit`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Audit {
+    /// The number of files that were checked.
+    pub files: usize,
+    /// How many of those files have no seal, so that there's no stored checksum to compare with.
+    pub unsealed: usize,
+    /// Whether any file is encrypted.
+    pub is_encrypted: bool,
+    /// The newest point that intact files lead to, if there is one.
+    pub newest: Option<Position>,
+    /// What's wrong, with one message for each file. This is empty if the series is intact.
+    pub problems: Vec<String>,
+}
+
+impl History {
+    /// Reads every file of the series, compares it with the checksum in its seal, and checks that
+    /// an unbroken chain leads from a full backup to the newest file. This needs no private key.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the backup location does. A missing or corrupted file is reported in the result.
+    pub fn audit(&self) -> Result<Audit, Error> {
+        let listed = self.files(0)?.files;
+        let mut damaged: Vec<(File, String)> = Vec::new();
+        for copies in listed.chunk_by(File::has_name_of) {
+            damaged.extend(self.damage(copies)?.map(|problem| (copies[0], problem)));
+        }
+
+        // The leader keeps working while we read. A second listing shows which files it has pruned
+        // since, and it has any file that the first listing missed because it was being written.
+        let end = listed.last().ok_or(Error::Empty)?.index();
+        let mut files = self.files(0)?.files;
+        files.retain(|file| file.index() <= end);
+        damaged.retain(|(damaged, _)| files.iter().any(|file| file.has_name_of(damaged)));
+
+        let is_intact = |file: &File| {
+            !file.is_missing && !damaged.iter().any(|(damaged, _)| damaged.has_name_of(file))
+        };
+        let chains = Chains::new(&files, is_intact);
+        let newest = chains.reached().next_back().map(|(_, file)| file.piece.end);
+        let is_cut_off = |file: &&File| newest.is_none_or(|newest| newest.index < file.index());
+        let cut_off = files.iter().filter(is_cut_off).find(|file| is_intact(file)).map(|file| {
+            format!("no unbroken chain leads from a full backup to {}", self.path(&file.piece))
+        });
+        Ok(Audit {
+            files: files.chunk_by(File::has_name_of).count(),
+            unsealed: files.iter().filter(|file| file.seal.is_none()).count(),
+            is_encrypted: files.iter().any(|file| file.piece.is_encrypted),
+            newest,
+            problems: damaged.into_iter().map(|(_, problem)| problem).chain(cut_off).collect(),
+        })
+    }
+
+    /// Says what's wrong with a file, which `copies` lists once for each of its seals.
+    fn damage(&self, copies: &[File]) -> Result<Option<String>, Error> {
+        use std::io::ErrorKind::{InvalidData, NotFound};
+
+        let path = self.path(&copies[0].piece);
+        let stored = match self.examine(&copies[0]) {
+            Ok(stored) => stored,
+            Err(error) if error.kind() == Some(NotFound) => {
+                return Ok(Some(format!("{path} is missing")));
+            }
+            Err(error) if error.kind() == Some(InvalidData) => return Ok(Some(error.to_string())),
+            Err(error) => return Err(error),
+        };
+        let is_intact =
+            copies.iter().any(|file| file.seal.is_none_or(|seal| seal.stored == stored));
+        Ok((!is_intact).then(|| format!("{path} is corrupted: it doesn't match its checksum")))
+    }
+}

@@ -1,0 +1,58 @@
+//! The settings of continuous backups.
+
+use std::time::Duration;
+
+use raft_archive::{Archive, Location, Recipients, Retention};
+
+/// The settings for continuous backups: where they go, how often they run, and how long they're
+/// kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupConfig {
+    /// The directory or bucket that holds the backups.
+    pub location: Location,
+    /// The time between two full backups. Default 1 h.
+    pub interval: Duration,
+    /// Whether `interval` grows with the size of the state, by one interval for every 2 GiB and up
+    /// to 24 intervals. Off by default.
+    pub grows_interval: bool,
+    /// How often newly committed log entries are backed up. Defaults to 3 s.
+    pub log_interval: Duration,
+    /// Which backups to keep. Defaults to three days, with at most 100 full backups.
+    pub retention: Retention,
+    /// The public keys to encrypt backups to. By default, backups aren't encrypted.
+    pub recipients: Recipients,
+}
+
+/// The default interval is meant for states up to this size.
+const INTERVAL_BYTES: u64 = 2 << 30;
+
+impl BackupConfig {
+    /// Returns the default settings for backups to `location`.
+    pub fn new(location: Location) -> Self {
+        Self {
+            location,
+            interval: Duration::from_hours(1),
+            grows_interval: false,
+            log_interval: Duration::from_secs(3),
+            retention: Retention { count: 100, age: Duration::from_hours(72) },
+            recipients: Recipients::default(),
+        }
+    }
+
+    /// Returns the time between two full backups of a state of this size. A longer one keeps the
+    /// retained backups of a large state at the size of those of a small one.
+    pub fn interval_for(&self, state_bytes: u64) -> Duration {
+        let times =
+            if self.grows_interval { (state_bytes / INTERVAL_BYTES).clamp(1, 24) } else { 1 };
+        self.interval * u32::try_from(times).unwrap_or(1)
+    }
+
+    /// Prepares the access to the backup location, without a request to it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the settings of the location are incomplete, or this build doesn't support it.
+    pub fn open(&self) -> std::io::Result<Archive> {
+        Ok(Archive::new(self.location.open()?, self.recipients.clone()))
+    }
+}

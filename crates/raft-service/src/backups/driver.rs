@@ -1,0 +1,168 @@
+//! Runs continuous backups for any kind of member. `raftd` and a service both use this module.
+//!
+//! The [`Keeper`](raft_archive::Keeper) of `raft-archive` makes every decision, and this module
+//! carries the decisions out. What differs between programs is behind the [`Member`] trait. For
+//! example, when the keeper wants a full backup, the driver asks the member to freeze its state,
+//! uploads the member's bytes on a thread of its own, and reports the result to the keeper.
+//!
+//! Every call to the backup location runs on its own thread and holds nothing that a write needs,
+//! so a location that hangs or is full never delays a write.
+//!
+//! You need this module only if your state machine keeps its own revisions and chain hash, as
+//! `raftd`'s does. For a `State` or a `Database`, use [`BackupPlan`](super::BackupPlan).
+
+mod jobs;
+mod peers;
+mod progress;
+mod scheduler;
+
+use std::error::Error;
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use raft_archive::Task;
+use raft_runtime::{NodeId, Raft, Term};
+
+pub(super) use self::peers::ask_all;
+pub use self::peers::{PeerReport, Peers};
+pub use self::progress::ReplayProgress;
+pub use self::scheduler::{Counts, FirstStart, Scheduler};
+
+/// The reason why a member couldn't do what the driver asked for.
+pub type Failure = Box<dyn Error + Send + Sync>;
+
+/// Writes the bytes of a full backup. It runs on a thread that may block.
+pub type WriteState = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
+
+/// A member's state at one moment, as far as backups are concerned.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct MemberState {
+    /// The name of the cluster's backup series, if the member knows of one.
+    pub series: Option<String>,
+    /// The last applied entry. The member's tail must have every command up to that entry.
+    pub applied: u64,
+    /// The revision after that entry.
+    pub revision: i64,
+    /// The approximate size of the state, in bytes.
+    pub state_bytes: u64,
+    /// A few words that identify the member and its cluster. They're stored unencrypted.
+    pub origin: String,
+    /// Whether the member's data is known to be wrong, so that it must not be backed up.
+    pub is_corrupt: bool,
+}
+
+/// How a member's run ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// The member was told to stop, so it backs up its last writes.
+    Clean,
+    /// Nothing more is uploaded, for example because the node failed or is about to start again.
+    Abrupt,
+}
+
+/// A running member whose state is backed up.
+pub trait Member: Send + Sync + Sized + 'static {
+    /// Returns the member's node.
+    fn raft(&self) -> &Raft;
+
+    /// Returns the member's scheduler, or `None` if it has no backup location. Such a member still
+    /// reports its clock to the others, and it warns that it writes no backups.
+    fn scheduler(&self) -> Option<&Arc<Scheduler>>;
+
+    /// Returns the place for the other members' reports.
+    fn peers(&self) -> &Peers;
+
+    /// Describes the current state. This method must not block or call the scheduler.
+    fn state(&self) -> MemberState;
+
+    /// Returns whether the other members' reports are worth asking for although this member has no
+    /// scheduler.
+    fn may_have_backups(&self) -> bool;
+
+    /// Asks another member for its [`PeerReport`]. `address` is that member's peer address.
+    fn ask(&self, node: NodeId, address: &str) -> impl Future<Output = Option<PeerReport>> + Send;
+
+    /// Waits until the member's tail has every command that was committed before this call.
+    fn catch_up(&self) -> impl Future<Output = Result<(), Failure>> + Send;
+
+    /// Makes sure that the chain hash differs from that of any copy of the cluster.
+    fn seed(&self) -> impl Future<Output = Result<(), Failure>> + Send;
+
+    /// Makes `name` the cluster's backup series, if this member is still the leader in `term`.
+    fn begin_series(
+        &self,
+        term: Term,
+        name: &str,
+    ) -> impl Future<Output = Result<(), Failure>> + Send;
+
+    /// Freezes the state for a full backup, and calls `plan` at the same point, while no entry is
+    /// being applied. Returns `None` if `plan` does.
+    fn freeze(
+        &self,
+        plan: impl FnOnce() -> Option<Task> + Send + 'static,
+    ) -> impl Future<Output = Result<Option<(Task, WriteState)>, Failure>> + Send;
+
+    /// Logs something that the scheduler has done, such as a full backup.
+    fn record(&self, decision: String);
+
+    /// Returns the words that tell an operator how to restore the backups at `location`.
+    fn restore_advice(&self, location: &raft_archive::Location) -> String;
+}
+
+/// Keeps a member's backups, and asks its peers about theirs. This future never completes. Drop it
+/// before you call [`finish`].
+pub async fn back_up<M: Member>(member: Arc<M>) {
+    // The clocks of the peers have to be known before the first file gets its time.
+    ask_all(&*member).await;
+    let keep = async {
+        if let Some(scheduler) = member.scheduler() {
+            scheduler.run(&member).await;
+        }
+    };
+    tokio::join!(keep, peers::keep_asking(&*member));
+}
+
+/// Ends the backups of a member that doesn't serve clients anymore. After a clean exit, this waits
+/// up to 10 seconds for the last writes to be stored. Call it before you shut down the node.
+pub async fn finish<M: Member>(member: &Arc<M>, exit: Exit) {
+    if let Some(scheduler) = member.scheduler() {
+        scheduler.finish(member, exit).await;
+    } else if member.peers().lag().is_some() {
+        tracing::warn!(
+            "this member is stopping and has no --backup-url, so the latest writes may not be \
+             backed up"
+        );
+    }
+}
+
+/// The health of the backups, as one member sees it.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct BackupStatus {
+    /// The age of the oldest write that can't be restored yet. A member without a backup location
+    /// reports the largest lag of the others.
+    pub lag: std::time::Duration,
+    /// How long a full backup has been overdue.
+    pub full_overdue: std::time::Duration,
+    /// A description of the current failure, if there is one.
+    pub failure: Option<String>,
+    /// What has happened since the member started.
+    pub counts: Counts,
+}
+
+impl BackupStatus {
+    /// Returns the current status of `member`.
+    pub fn of(member: &impl Member) -> Self {
+        let Some(scheduler) = member.scheduler() else {
+            return Self { lag: member.peers().lag().unwrap_or_default(), ..Self::default() };
+        };
+        let report = scheduler.report(member);
+        Self {
+            lag: report.lag,
+            full_overdue: report.full_overdue,
+            failure: report.failure,
+            counts: scheduler.counts(),
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Does what the keeper of the backups asks for.
+
+use std::io;
+use std::sync::Arc;
+
+use raft_archive::{Done, History, Job, Keeper};
+use raft_runtime::Term;
+use tokio::sync::oneshot;
+
+use super::{Failure, Member, Scheduler};
+
+pub(super) async fn run<M: Member>(job: Job, member: Arc<M>, scheduler: Arc<Scheduler>) {
+    let work = job.work();
+    if let Err(error) = attempt(job, &member, &scheduler).await {
+        scheduler.ask(&*member, |keeper, facts| keeper.failed(work, error.to_string(), facts));
+    }
+}
+
+async fn attempt<M: Member>(
+    job: Job,
+    member: &Arc<M>,
+    scheduler: &Arc<Scheduler>,
+) -> Result<(), Failure> {
+    let report = |done| scheduler.ask(&**member, |keeper, facts| keeper.done(done, facts));
+    match job {
+        Job::Store(task) => return on_thread(|| Ok(task.run())).await.map(report),
+        Job::Freeze => {
+            return write_full(member, scheduler).await.map(|done| done.map_or((), report));
+        }
+        Job::CatchUp => member.catch_up().await?,
+        Job::Seed => member.seed().await?,
+        Job::Begin { term, millis, cause } => {
+            let random = getrandom::u32().map_err(|error| error.to_string())?;
+            let name = History::new_name(millis, random);
+            member.begin_series(Term::new(term), &name).await?;
+            if member.state().series.as_ref() == Some(&name) {
+                member.record(format!("starting backup series {name}: {cause}"));
+            }
+        }
+    }
+    scheduler.ask(&**member, Keeper::answered);
+    Ok(())
+}
+
+/// Freezes the state between two entries, and stores it.
+async fn write_full<M: Member>(
+    member: &Arc<M>,
+    scheduler: &Arc<Scheduler>,
+) -> Result<Option<Done>, Failure> {
+    let (own, scheduler) = (Arc::clone(member), Arc::clone(scheduler));
+    let frozen = member.freeze(move || scheduler.ask(&*own, Keeper::freeze)).await?;
+    let Some((task, write_state)) = frozen else { return Ok(None) };
+    let mut write_state = Some(write_state);
+    on_thread(move || {
+        // Requests get the processor first. Only Linux has a priority for each thread.
+        if cfg!(target_os = "linux") {
+            _ = rustix::process::nice(10);
+        }
+        Ok(Some(task.run_with(&mut |out| write_state.take().ok_or(io::ErrorKind::Other)?(out))))
+    })
+    .await
+}
+
+/// Runs work that may block forever. The runtime would wait for one of its own threads at the end
+/// of the process.
+pub(super) async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let (done, result) = oneshot::channel();
+    std::thread::Builder::new().name("backup".to_owned()).spawn(move || drop(done.send(work())))?;
+    result.await.map_err(|_| "the backup thread panicked")?
+}

@@ -1,0 +1,247 @@
+//! Feeds a member's facts to the keeper, starts the keeper's jobs, and logs what happens.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raft_archive::{Archive, Event, Facts, Keeper, Report, Schedule, Tail};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::jobs::{self, on_thread};
+use super::{Exit, Member};
+use crate::backups::BackupConfig;
+use crate::clock;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A member that stops waits this long for the backup location.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A failure that lasts is logged again after this time.
+const FAILURE_LOG_MILLIS: u64 = 60_000;
+
+/// The backups of a member that has a backup location.
+#[derive(Debug)]
+pub struct Scheduler {
+    pub(super) config: BackupConfig,
+    archive: Archive,
+    tail: Tail,
+    keeper: Mutex<Keeper>,
+    /// The jobs go on while the member stops.
+    jobs: tokio::sync::Mutex<JoinSet<()>>,
+    counts: Mutex<Counts>,
+    /// When a failure was last logged, until the backups are whole again.
+    failure_logged_at: Mutex<Option<u64>>,
+    first_start: Mutex<FirstStart>,
+}
+
+/// The events that a scheduler has counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counts {
+    /// Failed requests to the backup location, plus problems found in stored backups.
+    pub failures: u64,
+    /// Full backups that this member has written and verified.
+    pub full_backups: u64,
+    /// Those of the full backups that made up for a gap in the backed-up log.
+    pub gaps: u64,
+}
+
+/// What the backup location says about whether an empty member may bootstrap a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FirstStart {
+    /// The member hasn't looked yet, or it has found a leader and stopped looking.
+    Unknown,
+    /// The location has backups or can't be read. The string explains that to the operator.
+    Refused(String),
+    /// The location has no backups.
+    Allowed,
+}
+
+impl Scheduler {
+    /// The size to give a member's [`Tail`]. An outage that outlasts it costs a full backup.
+    pub const TAIL_BYTES_MAX: usize = 64 << 20;
+
+    /// Prepares the backups of the commands in `tail`, without a request to the backup location.
+    /// Time the commands with [`clock::monotonic_millis`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the settings of the location are incomplete, or this build doesn't support it.
+    pub fn open(config: &BackupConfig, tail: Tail) -> io::Result<Self> {
+        let archive = config.open()?;
+        let schedule = Schedule::new(config.interval, config.log_interval, config.retention);
+        let keeper =
+            Keeper::new(archive.clone(), tail.clone(), schedule, clock::monotonic_millis());
+        Ok(Self {
+            config: config.clone(),
+            archive,
+            tail,
+            keeper: keeper.into(),
+            jobs: JoinSet::new().into(),
+            counts: Mutex::default(),
+            failure_logged_at: Mutex::default(),
+            first_start: Mutex::new(FirstStart::Unknown),
+        })
+    }
+
+    /// Returns the buffer that log files are written from.
+    pub const fn tail(&self) -> &Tail {
+        &self.tail
+    }
+
+    /// Returns what [`look_before_bootstrap`](Self::look_before_bootstrap) has found so far.
+    pub fn first_start(&self) -> FirstStart {
+        self.first_start.lock().clone()
+    }
+
+    /// Looks for backups every `interval`, until there are none or the member has found a leader.
+    ///
+    /// When all disks are empty, the members can't tell a disaster from a first start. Only the
+    /// backup location can, so an empty member must not bootstrap a cluster before
+    /// [`first_start`](Self::first_start) allows it.
+    pub async fn look_before_bootstrap(&self, member: &impl Member, interval: Duration) {
+        let location = &self.config.location;
+        while member.raft().metrics().status().counters.leader_changes == 0 {
+            let archive = self.archive.clone();
+            let objection = match on_thread(move || Ok(archive.all_histories()?.is_empty())).await {
+                Ok(true) => {
+                    *self.first_start.lock() = FirstStart::Allowed;
+                    return;
+                }
+                Ok(false) => format!(
+                    "refusing to bootstrap: {location} has backups of an existing cluster; start \
+                     the members that have data, or if all disks are lost, {}",
+                    member.restore_advice(location)
+                ),
+                Err(error) => format!(
+                    "waiting to bootstrap: cannot check whether {location} has backups of an \
+                     existing cluster: {error}"
+                ),
+            };
+            *self.first_start.lock() = FirstStart::Refused(objection);
+            sleep(interval).await;
+        }
+        *self.first_start.lock() = FirstStart::Unknown;
+    }
+
+    /// Calls the keeper with the facts of this moment.
+    pub(super) fn ask<T>(
+        &self,
+        member: &impl Member,
+        call: impl FnOnce(&mut Keeper, &Facts) -> T,
+    ) -> T {
+        let (mut keeper, mut facts) = (self.keeper.lock(), Facts::default());
+        (facts.now, facts.clock) = (clock::monotonic_millis(), clock::unix_millis());
+        let (raft, state) = (member.raft(), member.state());
+        let leads = raft.leader() == Some(raft.id()) && !state.is_corrupt;
+        facts.leads = leads.then(|| raft.term().get());
+        facts.applied = state.applied;
+        facts.history = state.series;
+        facts.state_bytes = state.state_bytes;
+        keeper.set_interval(self.config.interval_for(state.state_bytes));
+        facts.peers = member.peers().facts(raft);
+        facts.alarms = member.peers().alarms();
+        let system = rustix::system::uname();
+        facts.origin = format!("{} on {}", state.origin, system.nodename().to_string_lossy());
+        call(&mut keeper, &facts)
+    }
+
+    pub(super) fn report(&self, member: &impl Member) -> Report {
+        let mut report = self.ask(member, |keeper, facts| keeper.report(facts));
+        let location = &self.config.location;
+        report.failure =
+            report.failure.map(|error| format!("backups to {location} are failing: {error}"));
+        report
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        *self.counts.lock()
+    }
+
+    /// Runs the jobs of the keeper until it lets the member stop. Returns whether the backup
+    /// location then has all writes.
+    pub(super) async fn run<M: Member>(self: &Arc<Self>, member: &Arc<M>) -> bool {
+        let mut running = self.jobs.lock().await;
+        loop {
+            let (jobs, may_stop) = self.ask(&**member, |keeper, facts| {
+                let jobs: Vec<_> = std::iter::from_fn(|| keeper.next_job(facts)).collect();
+                (jobs, keeper.may_stop())
+            });
+            self.log(&**member);
+            if let Some(is_whole) = may_stop {
+                return is_whole;
+            }
+            for job in jobs {
+                running.spawn(jobs::run(job, Arc::clone(member), Arc::clone(self)));
+            }
+            tokio::select! {
+                Some(_) = running.join_next() => {}
+                () = sleep(POLL_INTERVAL.min(self.config.log_interval)) => {}
+            }
+        }
+    }
+
+    /// Counts and logs what has happened.
+    fn log(&self, member: &impl Member) {
+        let events = self.keeper.lock().events();
+        for event in events {
+            match event {
+                Event::Full { piece, cause, is_after_gap } => {
+                    let (end, bytes) = (piece.end, piece.bytes);
+                    member.record(format!("took a full backup of {end} ({bytes} bytes): {cause}"));
+                    let mut counts = self.counts.lock();
+                    counts.full_backups += 1;
+                    counts.gaps += u64::from(is_after_gap);
+                }
+                Event::Pruned(files) => member.record(format!(
+                    "deleted {files} backup files whose retention period has expired"
+                )),
+                Event::Warning(text) => {
+                    tracing::warn!("backups to {}: {text}", self.config.location);
+                }
+                Event::Failed | _ => self.counts.lock().failures += 1,
+            }
+        }
+        let (failure, now) = (self.report(member).failure, clock::monotonic_millis());
+        let mut logged_at = self.failure_logged_at.lock();
+        match failure {
+            Some(text) if logged_at.is_none_or(|at| now - at > FAILURE_LOG_MILLIS) => {
+                tracing::error!(
+                    "{text}; client writes are unaffected, and this member keeps retrying"
+                );
+                *logged_at = Some(now);
+            }
+            None if logged_at.take().is_some() => tracing::info!("backups have resumed"),
+            Some(_) | None => {}
+        }
+    }
+
+    /// Stores the commands that the member has applied so far, and returns whether that worked.
+    pub(in crate::backups) async fn flush<M: Member>(self: &Arc<Self>, member: &Arc<M>) -> bool {
+        if self.tail.last_index() == 0 {
+            return true;
+        }
+        self.ask(&**member, Keeper::stop);
+        let is_corrupt = member.state().is_corrupt;
+        let is_whole = !is_corrupt && timeout(FLUSH_TIME_MAX, self.run(member)).await == Ok(true);
+        if !is_whole {
+            let (location, revision) = (&self.config.location, member.state().revision);
+            tracing::warn!(
+                "this member is stopping at revision {revision}, and the backups in {location} may \
+                 be behind; keep this member's data directory until raftctl backup verify shows \
+                 that revision"
+            );
+        }
+        is_whole
+    }
+
+    pub(super) async fn finish<M: Member>(self: &Arc<Self>, member: &Arc<M>, exit: Exit) {
+        if exit == Exit::Clean {
+            self.flush(member).await;
+        }
+        self.jobs.lock().await.shutdown().await;
+    }
+}

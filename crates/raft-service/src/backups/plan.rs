@@ -1,0 +1,196 @@
+//! Connects continuous backups to a node, from before its start until after its last write.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raft_archive::Tail;
+use raft_runtime::{Builder, EntryId, Founding, Raft, RaftConfig};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::driver::{self, Exit, FirstStart, Peers, Scheduler};
+use super::node::{Node, Recorder};
+use super::restore::check_complete;
+use super::series::KnownSeries;
+use super::{BackupConfig, BackupStatus};
+use crate::metrics::{Counter, Exposition};
+
+/// How often an empty node looks for backups while it waits for a leader.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The backups of a node that hasn't started yet. The [module](super) has an example.
+#[derive(Debug)]
+#[must_use = "nothing is backed up until the plan is started"]
+pub struct BackupPlan {
+    application: String,
+    scheduler: Option<Arc<Scheduler>>,
+    series: KnownSeries,
+    /// Whether [`builder`](Self::builder) has made the node wait for our permission to bootstrap.
+    holds_bootstrap: bool,
+}
+
+/// The running backups of a node. Clones share them, and they stop when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub struct Backups {
+    node: Arc<Node>,
+    /// The tasks that end when the last flush begins.
+    routine: Arc<Mutex<JoinSet<()>>>,
+    /// The task that responds to peers, which may be flushing too.
+    _reports: Arc<JoinSet<()>>,
+}
+
+impl BackupPlan {
+    /// Prepares the backups of a node, without a request to the backup location.
+    ///
+    /// `application` is the name of the service, which a restore checks. `data_dir` is the node's
+    /// data directory, where it remembers its backup series. Use a plan even on a node without
+    /// `backups`, so that it tells the others its clock and warns if it's the only one without.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the settings of the location are incomplete, or if a restore into `data_dir` was
+    /// interrupted.
+    pub fn open(
+        application: &str,
+        backups: Option<&BackupConfig>,
+        config: &RaftConfig,
+        data_dir: &Path,
+    ) -> io::Result<Self> {
+        check_complete(data_dir).map_err(io::Error::other)?;
+        let open = |backups| Scheduler::open(backups, Tail::for_service(Scheduler::TAIL_BYTES_MAX));
+        Ok(Self {
+            application: application.to_owned(),
+            scheduler: backups.map(open).transpose()?.map(Arc::new),
+            series: KnownSeries::load(data_dir, config.cluster),
+            holds_bootstrap: false,
+        })
+    }
+
+    /// Returns the builder for the node. Use it in place of [`Raft::builder`].
+    ///
+    /// The node reports its entries to the backups, and if it's empty, it bootstraps a group only
+    /// when the backup location is empty too. Otherwise, a group that lost all of its disks would
+    /// start over without its data, and its clients wouldn't notice. If you use
+    /// [`Founding::OnRequest`] or [`Founding::MajorityOnRequest`], that decision stays with you.
+    pub fn builder(&mut self, config: RaftConfig) -> Builder {
+        let Some(scheduler) = &self.scheduler else { return Raft::builder(config) };
+        let recorder = Arc::new(Recorder(scheduler.tail().clone()));
+        Raft::builder(self.hold_bootstrap(config)).observer(recorder)
+    }
+
+    fn hold_bootstrap(&mut self, config: RaftConfig) -> RaftConfig {
+        let may_bootstrap = config.initial_members().contains_key(&config.node_id());
+        if !may_bootstrap {
+            return config;
+        }
+        let waiting = match config.founding {
+            None | Some(Founding::Majority) => Founding::MajorityOnRequest,
+            Some(Founding::Unanimous) => Founding::OnRequest,
+            Some(_) => return config,
+        };
+        self.holds_bootstrap = true;
+        config.with_founding(waiting)
+    }
+
+    /// Starts the backups of the running node, as tasks of the current tokio runtime.
+    pub fn start(self, raft: &Raft) -> Backups {
+        let Self { application, scheduler, series, holds_bootstrap } = self;
+        let (raft, peers) = (raft.clone(), Peers::default());
+        let node = Arc::new(Node { application, raft, scheduler, peers, series });
+        let (mut routine, mut reports) = (JoinSet::new(), JoinSet::new());
+        reports.spawn(Arc::clone(&node).serve_reports());
+        routine.spawn(driver::back_up(Arc::clone(&node)));
+        if let Some(scheduler) = node.scheduler.clone().filter(|_| holds_bootstrap) {
+            routine.spawn(permit_bootstrap(Arc::clone(&node), scheduler));
+        }
+        Backups { node, routine: Arc::new(routine.into()), _reports: Arc::new(reports) }
+    }
+}
+
+impl Backups {
+    /// Returns the health of the backups, as this node sees it.
+    pub fn status(&self) -> BackupStatus {
+        BackupStatus::of(&*self.node)
+    }
+
+    /// Returns why this empty node doesn't bootstrap a group, if the backups are the reason.
+    pub fn objection(&self) -> Option<String> {
+        match self.node.scheduler.as_ref()?.first_start() {
+            FirstStart::Refused(objection) => Some(objection),
+            FirstStart::Unknown | FirstStart::Allowed => None,
+        }
+    }
+
+    /// Adds the metrics of the backups. They have `raftd`'s names, so the same alerts apply.
+    pub fn write_metrics(&self, out: &mut Exposition) {
+        let BackupStatus { lag, full_overdue, counts, .. } = self.status();
+        let help = "Age of the oldest write that can't yet be restored from the backup location.";
+        out.gauge("raftd_backup_lag_seconds", help, lag.as_secs_f64());
+        let help = "Number of seconds by which the next full backup is overdue.";
+        out.gauge("raftd_backup_full_overdue_seconds", help, full_overdue.as_secs_f64());
+        let mut count = |name, help, count| {
+            let counter = Counter::new();
+            counter.add(count);
+            out.family(name, help, &counter);
+        };
+        let help = "Number of failed requests to the backup location, plus the number of problems \
+                    found in stored backups.";
+        count("raftd_backup_failures_total", help, counts.failures);
+        let help = "Number of full backups that were taken to make up for a gap in the log.";
+        count("raftd_backup_gaps_total", help, counts.gaps);
+        let help = "Number of full backups that this member has written and verified.";
+        count("raftd_backup_full_total", help, counts.full_backups);
+    }
+
+    /// Stores the last writes, and shuts down the node. Call this instead of [`Raft::shutdown`].
+    ///
+    /// If the backup location doesn't respond within 10 seconds, this gives up and logs a warning.
+    pub async fn shut_down_node(&self) {
+        let mut routine = std::mem::take(&mut *self.routine.lock());
+        routine.shutdown().await;
+        // Only a running leader can take a full backup, which the last writes may depend on. But a
+        // running node also accepts more writes, so those are stored after it has stopped.
+        let (node, recorded) = (&self.node, self.node.last_recorded());
+        let is_whole = match &node.scheduler {
+            Some(scheduler) => scheduler.flush(node).await,
+            None => true,
+        };
+        node.raft.shutdown().await;
+        let is_settled = node.scheduler.is_some() && node.last_recorded() == recorded;
+        driver::finish(node, if is_whole && !is_settled { Exit::Clean } else { Exit::Abrupt })
+            .await;
+    }
+}
+
+/// Lets the node bootstrap once it's clear that this can't abandon the data of an earlier group.
+async fn permit_bootstrap(node: Arc<Node>, scheduler: Arc<Scheduler>) {
+    // A node that was restored has data, and the backups are the reason for that.
+    if node.raft.status_now().await.is_some_and(|status| status.last != EntryId::ZERO) {
+        return node.raft.allow_founding();
+    }
+    // The first message waits, because a node that only lost its own disk finds a leader quickly.
+    let log_objections = async {
+        let mut logged = FirstStart::Unknown;
+        loop {
+            sleep(LOOK_INTERVAL).await;
+            let current = scheduler.first_start();
+            if let FirstStart::Refused(objection) = &current
+                && current != logged
+                && node.raft.leader().is_none()
+            {
+                tracing::error!("{objection}");
+                logged = current;
+            }
+        }
+    };
+    tokio::select! {
+        () = scheduler.look_before_bootstrap(&*node, LOOK_INTERVAL) => {}
+        () = log_objections => {}
+    }
+    if scheduler.first_start() == FirstStart::Allowed {
+        node.raft.allow_founding();
+    }
+}
