@@ -103,7 +103,7 @@ impl driver::Member for Node {
             revision: applied.cast_signed(),
             state_bytes: snapshot.map_or(0, |snapshot| snapshot.bytes),
             // `History::service` recognizes a service's backups by these words.
-            origin: format!("node {} of service {}", self.raft.id(), self.application),
+            origin: format!("node {} of service {}", self.raft.id().get(), self.application),
             // When two replicas differ, the library doesn't know which of them is wrong.
             is_corrupt: false,
         }

@@ -32,8 +32,8 @@ pub(super) struct Replayer<'a> {
 }
 
 impl<'a> Replayer<'a> {
-    /// Creates the state machine. A database keeps its files in `scratch`, and it's deleted when the
-    /// replayer is dropped.
+    /// Creates the state machine. A database keeps its files in `scratch`, and it's deleted when
+    /// the replayer is dropped.
     pub(super) fn new(restorer: &'a Restorer, scratch: &Path) -> Result<Self, String> {
         let mut machine = (restorer.open)(scratch);
         // An application may open the same database whatever directory it's given.

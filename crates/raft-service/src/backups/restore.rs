@@ -208,7 +208,8 @@ impl Restorer {
     ///
     /// # Errors
     ///
-    /// Fails if a restore would, if it would have to skip a corrupted file, or if the states differ.
+    /// Fails if a restore would, if it would have to skip a corrupted file, or if the states
+    /// differ.
     pub fn verify(&self, source: &Source) -> Result<Restored, RestoreError> {
         let scratch = tempfile::tempdir().map_err(directory_error(&std::env::temp_dir()))?;
         let failed = |cause| source.error(cause);
