@@ -4,14 +4,19 @@
 //! those bytes in a scratch file in the meantime. For example, of 1,000 KiB it writes three blocks
 //! of 256 KiB to the file and keeps the last 232 KiB in memory. A small state never needs a file.
 //!
-//! The file only saves memory, so it must never cause a failure. If it can't be written, or if it
-//! would take space that the log or the snapshot needs, the spool moves everything to memory.
+//! The file only saves memory. If it can't be written, or if it would take space that the log or
+//! the snapshot needs, the spool moves everything to memory.
+//!
+//! The file is never synced, so a disk can lose a write without reporting it. The spool therefore
+//! keeps a checksum of each block. Otherwise, a block could pass the check while it's in the page
+//! cache, and then be stored as garbage in a snapshot that replaces the log.
 
 use std::fmt;
-use std::io::{self, IoSlice, Read, Write};
+use std::io::{self, Cursor, IoSlice, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use raft_core::Checksum;
 use raft_storage::SnapshotManager;
 use raft_storage::disk::{Disk, DiskFile, OpenMode, RealDisk};
 
@@ -61,7 +66,8 @@ pub(super) struct Spool {
     /// `None` if all bytes stay in memory.
     directory: Option<ScratchDirectory>,
     file: Option<Box<dyn DiskFile>>,
-    file_bytes: u64,
+    /// The checksum of each block in the file.
+    checksums: Vec<Checksum>,
     tail: Vec<u8>,
 }
 
@@ -78,27 +84,45 @@ impl Spool {
         self.file.is_some()
     }
 
-    /// Returns a reader of the bytes from `offset` on.
-    pub(super) const fn reader(&self, offset: u64) -> Reader<'_> {
-        Reader { spool: self, offset }
+    pub(super) fn reader(&self) -> Reader<'_> {
+        Reader { spool: self, block: Cursor::default(), next: 0 }
+    }
+
+    /// Returns the block with this number. The result is empty after the last block.
+    pub(super) fn block(&self, number: usize) -> io::Result<Vec<u8>> {
+        let Some((file, checksum)) = self.file.as_ref().zip(self.checksums.get(number)) else {
+            let block = self.tail.chunks(BLOCK_BYTES).nth(number - self.checksums.len());
+            return Ok(block.unwrap_or_default().to_vec());
+        };
+        let (mut block, mut filled) = (vec![0; BLOCK_BYTES], 0);
+        while filled < BLOCK_BYTES {
+            match file.read_at(&mut block[filled..], offset_of(number) + filled as u64)? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                read => filled += read,
+            }
+        }
+        if Checksum::of(&block) != *checksum {
+            let reason = "the snapshot's scratch file is corrupt; check the disk";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        }
+        Ok(block)
     }
 
     /// Gives up the file, and returns all bytes.
     pub(super) fn move_to_memory(&mut self) -> io::Result<&[u8]> {
         if self.has_file() {
-            let len = usize::try_from(self.file_bytes).map_err(io::Error::other)? + self.tail.len();
-            let mut all = vec![0; len];
-            self.reader(0).read_exact(&mut all)?;
+            let mut all = vec![0; self.checksums.len() * BLOCK_BYTES + self.tail.len()];
+            self.reader().read_exact(&mut all)?;
             *self = Self { tail: all, ..Self::default() };
         }
         self.directory = None;
         Ok(&self.tail)
     }
 
-    /// Appends the bytes in memory to the file. After an error, they are still in memory.
+    /// Appends the full block in memory to the file. After an error, it's still in memory.
     fn move_to_file(&mut self) -> io::Result<()> {
         let Some(directory) = &self.directory else { return Ok(()) };
-        let end = self.file_bytes + self.tail.len() as u64;
+        let end = offset_of(self.checksums.len() + 1);
         // The snapshot will be about as large as the file, and both exist at the same time.
         if directory.disk.free_bytes(&directory.path)? < end + SPARE_BYTES {
             return Err(io::ErrorKind::StorageFull.into());
@@ -114,10 +138,14 @@ impl Spool {
                 written => rest = &rest[written..],
             }
         }
-        self.file_bytes = end;
+        self.checksums.push(Checksum::of(&self.tail));
         self.tail.clear();
         Ok(())
     }
+}
+
+const fn offset_of(block: usize) -> u64 {
+    block as u64 * BLOCK_BYTES as u64
 }
 
 impl Write for Spool {
@@ -147,29 +175,18 @@ impl Write for Spool {
 
 pub(super) struct Reader<'a> {
     spool: &'a Spool,
-    offset: u64,
+    block: Cursor<Vec<u8>>,
+    /// The number of the block after that one.
+    next: usize,
 }
 
 impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Spool { file, file_bytes, tail, .. } = self.spool;
-        let len = match file {
-            Some(file) if self.offset < *file_bytes => {
-                // A failed write may have left more bytes in the file than count.
-                let left = usize::try_from(file_bytes - self.offset).unwrap_or(usize::MAX);
-                let wanted = left.min(buffer.len());
-                match file.read_at(&mut buffer[..wanted], self.offset)? {
-                    0 if wanted > 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                    len => len,
-                }
-            }
-            Some(_) | None => {
-                let start = usize::try_from(self.offset - file_bytes).map_err(io::Error::other)?;
-                tail.get(start..).unwrap_or_default().read(buffer)?
-            }
-        };
-        self.offset += len as u64;
-        Ok(len)
+        if self.block.position() == self.block.get_ref().len() as u64 {
+            self.block = Cursor::new(self.spool.block(self.next)?);
+            self.next += 1;
+        }
+        self.block.read(buffer)
     }
 }
 
@@ -186,7 +203,7 @@ mod tests {
         let bytes: Vec<u8> = (0..=250).cycle().take(len).collect();
         let (mut spool, mut read) = (Spool::new(directory), Vec::new());
         bytes.chunks(100_000).try_for_each(|piece| spool.write_all(piece)).unwrap();
-        spool.reader(0).read_to_end(&mut read).unwrap();
+        spool.reader().read_to_end(&mut read).unwrap();
         assert!(read == bytes, "{len} bytes");
         spool
     }
@@ -209,6 +226,16 @@ mod tests {
         let path = temporary.path().join("missing");
         let directory = ScratchDirectory { disk: Arc::new(RealDisk), path };
         assert!(!write_and_read(directory, 3 * BLOCK_BYTES).has_file());
+    }
+
+    #[test]
+    fn a_block_that_changes_after_it_was_read_is_not_returned_again() {
+        let disk = Arc::new(MemoryDisk::default());
+        let mut spool =
+            write_and_read(ScratchDirectory { disk, path: "/".into() }, 3 * BLOCK_BYTES);
+        spool.file.as_mut().unwrap().write_at(&[IoSlice::new(&[0; 8])], offset_of(1)).unwrap();
+        assert_eq!(spool.block(1).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        assert_eq!(spool.move_to_memory().unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 
     /// A disk that has free space only the first few times that it's asked.

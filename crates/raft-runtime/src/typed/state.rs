@@ -6,7 +6,6 @@
 //!   from nodes that can decode it.
 
 use std::collections::VecDeque;
-use std::io::Read as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, RwLockReadGuard};
 
@@ -24,7 +23,7 @@ use crate::lock::Mutex;
 use crate::shared::input::panic_message;
 use crate::typed::copier::Copier;
 use crate::typed::encoding::{Encoding, Format, fingerprint, warn_of_no_fingerprint};
-use crate::typed::spool::{BLOCK_BYTES, ScratchDirectory, Spool};
+use crate::typed::spool::{ScratchDirectory, Spool};
 use crate::typed::state_lock::{SharedClone, StateLock};
 
 /// Your application's replicated data, and the commands that change it.
@@ -278,7 +277,7 @@ impl<S: State> TypedStateMachine<S> {
             let directory = scratch.lock().clone().unwrap_or_else(ScratchDirectory::temporary);
             copier.run(move || encode(directory))
         };
-        Box::new(Frozen { encode: Some(encode), spools: VecDeque::new(), offset: 0 })
+        Box::new(Frozen { encode: Some(encode), spools: VecDeque::new(), blocks: 0 })
     }
 }
 
@@ -434,8 +433,8 @@ type Encoded = Result<Vec<Spool>, SnapshotError>;
 struct Frozen<F> {
     encode: Option<F>,
     spools: VecDeque<Spool>,
-    /// How many bytes of the first spool have been returned.
-    offset: u64,
+    /// How many blocks of the first spool have been returned.
+    blocks: usize,
 }
 
 impl<F: FnOnce() -> Encoded + Send> SnapshotSource for Frozen<F> {
@@ -444,14 +443,13 @@ impl<F: FnOnce() -> Encoded + Send> SnapshotSource for Frozen<F> {
             self.spools = encode()?.into();
         }
         while let Some(spool) = self.spools.front() {
-            let mut chunk = Vec::new();
-            let mut block = spool.reader(self.offset).take(BLOCK_BYTES as u64);
-            if block.read_to_end(&mut chunk).map_err(SnapshotError::io)? > 0 {
-                self.offset += chunk.len() as u64;
-                return Ok(Some(chunk.into()));
+            let block = spool.block(self.blocks).map_err(SnapshotError::io)?;
+            if !block.is_empty() {
+                self.blocks += 1;
+                return Ok(Some(block.into()));
             }
             self.spools.pop_front();
-            self.offset = 0;
+            self.blocks = 0;
         }
         Ok(None)
     }

@@ -47,7 +47,9 @@ impl Format {
             }
             Encoding::Named if spool.has_file() => {
                 drop(value);
-                let input = BufReader::with_capacity(READ_BYTES, spool.reader(1));
+                let mut input = BufReader::with_capacity(READ_BYTES, spool.reader());
+                // The first byte only marks the encoding.
+                input.read_exact(&mut [0]).map_err(SnapshotError::io)?;
                 let mut reader = rmp_serde::Deserializer::new(input).with_human_readable();
                 decode_unchanged::<T, _>(&mut reader).is_some()
             }
@@ -66,7 +68,7 @@ impl Format {
 
 /// Decodes the spool as exactly one compact value, and returns the value's named fingerprint.
 fn compact_fingerprint<T: Serialize + DeserializeOwned>(spool: &Spool) -> Option<u64> {
-    let input = BufReader::with_capacity(READ_BYTES, spool.reader(0));
+    let input = BufReader::with_capacity(READ_BYTES, spool.reader());
     let mut reader = postcard::Deserializer::from_flavor(Stream { input, taken: Vec::new() });
     let value = T::deserialize(Adapter(&mut reader, &WithoutLending)).ok()?;
     reader.finalize().ok()?;
@@ -147,7 +149,7 @@ mod tests {
         let directory = ScratchDirectory::beside(&SnapshotManager::in_memory());
         let spool = format.write_spooled::<(String, T)>(&value, directory);
         let (spool, mut bytes) = (spool.map_err(|error| error.to_string())?, Vec::new());
-        spool.reader(0).read_to_end(&mut bytes).unwrap();
+        spool.reader().read_to_end(&mut bytes).unwrap();
         assert!(format.write_checked::<(String, T)>(&value).unwrap() == bytes);
         Ok(spool.has_file())
     }
