@@ -133,8 +133,11 @@ impl KnownCluster {
         } else if ![node.disk].iter().chain(&node.marks).any(|mark| self.marks.contains(mark)) {
             return Err(Stranger::NoSharedMark);
         }
-        if matches!(node.groups, Groups::One { .. }) {
-            self.lineage = self.lineage.or(lineage);
+        if self.lineage.is_none() && matches!(node.groups, Groups::One { .. }) {
+            self.lineage = lineage;
+            // A welcome from before the bootstrap lacks this mark. Collecting it is safe, because
+            // nodes show a lineage ID as a mark only if it's random.
+            self.marks.extend(lineage);
         }
         Ok(())
     }
@@ -162,6 +165,14 @@ mod tests {
         for disk in 1..5 {
             assert_eq!(known.check_welcome(&node(disk, Some(70), &[disk - 1])), Ok(()));
         }
+    }
+
+    #[test]
+    fn a_client_that_connects_before_the_bootstrap_outlasts_its_first_node() {
+        let (mut known, first) = (KnownCluster::default(), node(1, None, &[]));
+        known.check_welcome(&first).unwrap();
+        known.check_reply(&first, Some(HistoryId::new(70))).unwrap();
+        assert_eq!(known.check_welcome(&node(2, Some(70), &[3, 70])), Ok(()));
     }
 
     #[test]
