@@ -1,8 +1,9 @@
 //! `raft-bench large`: what a store of gigabytes takes and writes, and how its members catch up.
 //!
 //! Each case has a cluster of its own, first of `raftd` and then of etcd. Values have 16 KiB of
-//! random bytes.
+//! random bytes, except in the case `footprint`.
 
+mod footprint;
 mod growth;
 mod memory;
 mod writer;
@@ -19,7 +20,7 @@ use serde_json::json;
 use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
-use self::writer::Writer;
+use self::writer::{VALUE_BYTES, Writer};
 use crate::clock::now;
 use crate::conditions::Conditions;
 use crate::error::BenchError;
@@ -44,8 +45,9 @@ pub(crate) struct Large {
     /// Some of the cases only.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Case>,
-    /// With --flag=--incremental-snapshots: the MiB of a member, with its page cache, in the cases
-    /// memory, growth and install. Setting it takes the right to make cgroups.
+    /// The MiB of a raftd member, with its page cache, in the cases memory, growth and install.
+    /// Setting it takes the right to make cgroups. With --flag=--incremental-snapshots=false, there
+    /// is no limit.
     #[arg(long, default_value_t = 1536)]
     memory_mib: u64,
     #[command(flatten)]
@@ -64,6 +66,9 @@ enum Case {
     Join,
     /// One member is filled to 8 GiB, read, backed up and killed.
     Memory,
+    /// One member gets 8 GiB of 4 KiB values, restarts, sends them to a second, and is restored.
+    /// Reports the memory that the kernel cannot reclaim.
+    Footprint,
     /// A member with 8 GiB and one with a tenth of that are backed up in turns, and killed.
     Growth,
     /// A second member installs 8 GiB, and a backup of them is restored.
@@ -107,7 +112,7 @@ impl Large {
         program: &Path,
     ) -> Result<Vec<Figure>, BenchError> {
         let (count, store) = match case {
-            Case::Overwrites | Case::Memory | Case::Growth | Case::Install => {
+            Case::Overwrites | Case::Memory | Case::Footprint | Case::Growth | Case::Install => {
                 (1, self.bytes(8 << 10))
             }
             Case::Absent => (3, self.bytes(3 << 10)),
@@ -115,8 +120,8 @@ impl Large {
             Case::Join => (1, self.bytes(6 << 10)),
             Case::Hung => (3, self.bytes(1 << 10)),
         };
-        let has_files =
-            name == "raftd" && self.setup.flag.iter().any(|it| it.contains("incremental"));
+        let has_files = name == "raftd"
+            && !self.setup.flag.iter().any(|flag| flag.ends_with("snapshots=false"));
         let start = async |store: u64, memory_mib| {
             log_progress(&format!("{name}: {case:?}, writing {} MiB", store >> 20));
             // etcd adds no member in the first five seconds otherwise.
@@ -132,8 +137,14 @@ impl Large {
             }
             let leader = members.leader().await?.place;
             let channel = members.channel(leader).await.map_err(BenchError::server("serve"))?;
-            let writer = Writer::fill(channel, if case == Case::Memory { 0 } else { store });
-            Ok::<_, BenchError>((members, leader, writer.await?))
+            let value_bytes =
+                if case == Case::Footprint { footprint::VALUE_BYTES } else { VALUE_BYTES };
+            let writer = Writer::new(channel, value_bytes);
+            // These two cases measure the filling too.
+            if !matches!(case, Case::Memory | Case::Footprint) {
+                writer.grow(store).await?;
+            }
+            Ok::<_, BenchError>((members, leader, writer))
         };
         let (mut members, leader, writer) = start(store, self.memory_mib).await?;
         log_progress(&format!("{name}: measuring"));
@@ -143,12 +154,13 @@ impl Large {
             Case::Killed => killed(&mut members, &writer, leader, store).await?,
             Case::Join => join(&mut members, &writer, store).await?,
             Case::Memory => memory::alone(&mut members, &writer, store).await?,
+            Case::Footprint => Box::pin(footprint::measure(&mut members, &writer, store)).await?,
             Case::Growth => {
                 // A part of the memory of a member does not depend on its store.
                 let small = start(store / u64::from(growth::FACTOR), self.memory_mib / 5);
                 growth::compare(&mut members, &mut small.await?.0).await?
             }
-            Case::Install => memory::install(&mut members, has_files).await?,
+            Case::Install => memory::install(&mut members).await?,
             Case::Hung => memory::hung(&members, leader, store).await?,
         };
         Ok(figures

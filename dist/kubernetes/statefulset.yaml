@@ -135,7 +135,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 15
           resources:
-            # Request 8/3 times the quota, plus 1 GiB. See docs/server/sizing.md#memory.
+            # Request about 3 times the quota, plus 1 GiB. See docs/server/sizing.md#memory.
             requests: {cpu: 100m, memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false

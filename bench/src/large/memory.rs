@@ -82,11 +82,17 @@ pub(super) async fn alone(
 pub(super) async fn restart(members: &mut Members) -> Result<f64, BenchError> {
     let began = now();
     members.restart(0).await?;
+    until_answer(members).await;
+    Ok(began.elapsed().as_secs_f64())
+}
+
+/// Waits until the first member answers a read.
+pub(super) async fn until_answer(members: &Members) {
+    let began = now();
     let get = async || members.connect(0).await?.call(RANGE, &field(1, key_of(0).as_bytes())).await;
     while get().await.is_err() && began.elapsed() < super::CATCH_UP_TIME_MAX {
         sleep(POLL_INTERVAL / 10).await;
     }
-    Ok(began.elapsed().as_secs_f64())
 }
 
 pub(super) async fn begin_backup(
@@ -148,11 +154,27 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
     paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
 }
 
-pub(super) async fn install(members: &mut Members, has_files: bool) -> Result<Found, BenchError> {
+pub(super) async fn install(members: &mut Members) -> Result<Found, BenchError> {
     let (id, place) = members.add_learner(0).await?;
     let took = caught_up(members, 0, place).await?;
     let peak = peak_mib(members.name, members.process_ids()[place]);
     members.remove_last(0, id).await?;
+    let restored = restore(members, place, |process| peak_mib(members.name, process)).await?;
+    Ok(vec![
+        ("installing a snapshot", "s", took),
+        ("installing a snapshot, most resident memory", "MiB", peak),
+        ("restoring a backup", "s", restored.0),
+        ("restoring a backup, most resident memory", "MiB", restored.1),
+    ])
+}
+
+/// Restores a backup of the first member under the limit of another place. Returns the seconds that
+/// this took, and the highest result of `mib_of` for the restoring process.
+pub(super) async fn restore(
+    members: &Members,
+    place: usize,
+    mib_of: impl Fn(u32) -> f64,
+) -> Result<(f64, f64), BenchError> {
     let file = members.data_dir(0).with_file_name("backup");
     save(members, Some(&file)).await.map_err(BenchError::server("send a backup"))?;
     let mut command = members.command(place);
@@ -161,23 +183,17 @@ pub(super) async fn install(members: &mut Members, has_files: bool) -> Result<Fo
         command.arg("snapshot");
     }
     add_restore_arguments(&mut command, &file);
-    command.args(has_files.then_some("--incremental-snapshots")).stdout(Stdio::null());
+    command.stdout(Stdio::null());
     let restore = async {
         let (began, mut restoring, mut peak) = (now(), command.spawn()?, 0.0_f64);
         while restoring.try_wait()?.is_none() {
-            peak = peak.max(peak_mib(members.name, restoring.id()));
+            peak = peak.max(mib_of(restoring.id()));
             sleep(POLL_INTERVAL / 10).await;
         }
         let result = restoring.wait()?.success().then(|| (began.elapsed().as_secs_f64(), peak));
         result.ok_or_else(|| io::Error::other("the program has failed"))
     };
-    let restored = restore.await.map_err(BenchError::server("restore its backup"))?;
-    Ok(vec![
-        ("installing a snapshot", "s", took),
-        ("installing a snapshot, most resident memory", "MiB", peak),
-        ("restoring a backup", "s", restored.0),
-        ("restoring a backup, most resident memory", "MiB", restored.1),
-    ])
+    restore.await.map_err(BenchError::server("restore its backup"))
 }
 
 /// Puts pipes in the places of the files of values, whose opening waits for ever. A member without

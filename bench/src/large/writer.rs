@@ -19,30 +19,34 @@ pub(super) const VALUE_BYTES: usize = 16 << 10;
 /// The most puts at a time.
 const CALLS_MAX: usize = 64;
 
-/// The history is compacted after this many puts, which are 64 MiB.
-const COMPACTION_PUTS: u64 = 4096;
+/// The history is compacted after this many bytes of values.
+const COMPACTION_BYTES: u64 = 64 << 20;
 
 pub(super) struct Writer {
     kv: KvClient<Channel>,
     values: Values,
+    value_bytes: usize,
     /// The puts that have begun.
     puts: Cell<u64>,
 }
 
 impl Writer {
-    /// Writes each key of a store of this size once.
-    pub(super) async fn fill(channel: Channel, bytes: u64) -> Result<Self, BenchError> {
-        let it = Self { kv: KvClient::new(channel), values: Values::random(), puts: Cell::new(0) };
-        it.grow(bytes).await.map(|()| it)
+    pub(super) fn new(channel: Channel, value_bytes: usize) -> Self {
+        Self {
+            kv: KvClient::new(channel),
+            values: Values::random(),
+            value_bytes,
+            puts: Cell::new(0),
+        }
     }
 
     /// Writes this many bytes to new keys, in a store that was only filled so far.
     pub(super) async fn grow(&self, bytes: u64) -> Result<(), BenchError> {
-        self.write(self.puts.get()..self.puts.get() + bytes / VALUE_BYTES as u64, None).await
+        self.write(self.puts.get()..self.puts.get() + bytes / self.value_bytes as u64, None).await
     }
 
     pub(super) const fn written_bytes(&self) -> u64 {
-        self.puts.get() * VALUE_BYTES as u64
+        self.puts.get() * self.value_bytes as u64
     }
 
     /// Writes `bytes` to random keys of the first `range` bytes of the store, at `rate` bytes a
@@ -53,7 +57,7 @@ impl Writer {
         bytes: u64,
         rate: Option<u32>,
     ) -> Result<(), BenchError> {
-        let ([keys, puts], mut state) = ([range, bytes].map(|it| it / VALUE_BYTES as u64), 1);
+        let ([keys, puts], mut state) = ([range, bytes].map(|it| it / self.value_bytes as u64), 1);
         self.write((0..puts).map(|_| random(&mut state) % keys), rate).await
     }
 
@@ -75,7 +79,7 @@ impl Writer {
         keys: impl Iterator<Item = u64>,
         rate: Option<u32>,
     ) -> Result<(), BenchError> {
-        let pause = rate.map(|rate| Duration::from_secs(VALUE_BYTES as u64) / rate);
+        let pause = rate.map(|rate| Duration::from_secs(self.value_bytes as u64) / rate);
         let (mut calls, mut due, mut state) = (JoinSet::new(), now(), self.puts.get() + 1);
         let written = async {
             for key in keys {
@@ -87,9 +91,10 @@ impl Writer {
                     calls.join_next().await.transpose()?.transpose()?;
                 }
                 let key = key_of(key).into();
-                let value = self.values.take(VALUE_BYTES, &mut state);
+                let value = self.values.take(self.value_bytes, &mut state);
                 self.puts.set(self.puts.get() + 1);
-                let compacts = self.puts.get().is_multiple_of(COMPACTION_PUTS);
+                let compacts =
+                    self.puts.get().is_multiple_of(COMPACTION_BYTES / self.value_bytes as u64);
                 let put = PutRequest { key, value, ..PutRequest::default() };
                 calls.spawn(call(self.kv.clone(), put, compacts));
             }

@@ -13,16 +13,20 @@
 //! * No read depends on the progress of reclaiming.
 
 mod answer;
+mod by_value;
 mod changes;
 mod compact;
 mod compare;
 mod cost;
 mod history;
 mod index;
+mod moving;
 mod node;
 mod range;
 mod reader;
 mod revision;
+#[cfg(test)]
+mod switch_tests;
 #[cfg(test)]
 mod tests;
 mod txn;
@@ -44,6 +48,8 @@ pub(crate) use self::history::Change;
 use self::history::History;
 use self::index::Index;
 pub(crate) use self::index::Place;
+pub(crate) use self::moving::Moving;
+use self::moving::Offer;
 pub(crate) use self::range::{KeyRange, SHORT_KEYS};
 pub use self::reader::RangeReader;
 pub(crate) use self::revision::{ChangeNumber, Revision};
@@ -79,6 +85,9 @@ pub(crate) struct Mvcc {
     /// Set if large values are not in their versions.
     pub(crate) held: Option<Arc<Held>>,
     pub(crate) stored: Stored,
+    offer: Option<Offer>,
+    /// The bytes of the large values that are in their versions.
+    movable_bytes: u64,
 }
 
 /// The part of a store that is in files.
@@ -119,6 +128,8 @@ impl Default for Mvcc {
             keeps_blob_ids: false,
             held: None,
             stored: Stored::default(),
+            offer: None,
+            movable_bytes: 0,
         }
     }
 }
@@ -131,7 +142,8 @@ impl Mvcc {
 
     /// An empty map that keeps its values as this one does.
     pub(crate) fn emptied(&self) -> Self {
-        Self { keeps_blob_ids: self.keeps_blob_ids, held: self.held.clone(), ..Self::default() }
+        let (held, offer) = (self.held.clone(), self.offer.clone());
+        Self { keeps_blob_ids: self.keeps_blob_ids, held, offer, ..Self::default() }
     }
 
     /// Puts all stored values that can be read under this map's hold and all later ones. Calls
@@ -146,11 +158,6 @@ impl Mvcc {
             }
             held.keep(&ids).into_iter().for_each(|at| lacks(versions[at], ids[at]));
         }
-    }
-
-    /// Puts the large values of all later changes there.
-    pub(crate) fn keep_values_in(&mut self, values: &Arc<Values>) {
-        (self.keeps_blob_ids, self.held) = (true, Some(values.hold()));
     }
 
     pub(crate) fn values(&self) -> Option<&Arc<Values>> {
@@ -317,6 +324,7 @@ impl Mvcc {
         links: Links,
         known_ids: &[u8],
     ) -> Version {
+        self.consider_switch(written.value);
         let (mut value, mut ids) = (written.value, Cow::Borrowed(known_ids));
         if let Value::Bytes(bytes) = value {
             if ids.is_empty() && self.keeps_blob_ids {
@@ -332,6 +340,7 @@ impl Mvcc {
         let written = Written { value, ..written };
         let version = Version::with_blob_ids(key, modified, written, links, &ids);
         self.stored.add(&version);
+        self.movable_bytes += version.movable_bytes();
         version
     }
 

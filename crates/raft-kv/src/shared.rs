@@ -89,7 +89,7 @@ const PAGE_KEYS: usize = 1000;
 #[derive(Debug, Default)]
 struct Shared {
     store: RwLock<KvStore>,
-    /// Set if large values are in files.
+    /// Set if large values are in files, or may move there.
     values: OnceLock<Arc<Values>>,
     /// Copies of frequently read values, which are read without the lock.
     is_auth_enabled: AtomicBool,
@@ -569,7 +569,7 @@ impl StateMachine for SharedStore {
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         let mut empty = self.read().mvcc().emptied();
         // A new hold lets go of the values of the state that is replaced.
-        self.values().inspect(|values| empty.keep_values_in(values));
+        self.offered_values().inspect(|values| empty.keep_values_in(values));
         self.replace(KvStore::restored(snapshot, empty)?);
         Ok(())
     }

@@ -11,7 +11,7 @@ use raft_core::{
 
 use crate::auth::{Action, AuthChange, AuthStore, Caller, Proposal, overlap_of};
 use crate::lease::Leases;
-use crate::mvcc::{Change, Detail, Mvcc, Path, Revision, Version, as_u64};
+use crate::mvcc::{Change, Detail, Moving, Mvcc, Path, Revision, Version, as_u64};
 use crate::response::{
     Answer, AuthResponse, KeyValue, LeaseResponse, RangeResponse, Response, TxnResponse,
     encode_answer,
@@ -48,6 +48,7 @@ pub struct KvStore {
     /// Shared with frozen copies and readers.
     auth: Arc<AuthStore>,
     leases: Leases,
+    moving: Moving,
 }
 
 /// A change to a key, as reported to watchers.
@@ -401,7 +402,7 @@ impl KvStore {
 
     /// Creates a store from imported parts.
     pub(crate) fn from_parts(mvcc: Mvcc, auth: AuthStore, leases: Leases) -> Self {
-        Self { mvcc, auth: Arc::new(auth), leases }
+        Self { mvcc, auth: Arc::new(auth), leases, moving: Moving::default() }
     }
 
     /// Returns a point-in-time copy of the store that you can read in revision order.
@@ -440,6 +441,11 @@ impl KvStore {
         &mut self.mvcc
     }
 
+    /// See [`SharedStore::move_values`](crate::SharedStore::move_values).
+    pub(crate) fn move_values(&mut self) -> bool {
+        self.mvcc.move_values(&mut self.moving, &mut self.leases)
+    }
+
     /// Creates a store from a snapshot.
     ///
     /// # Errors
@@ -454,7 +460,7 @@ impl KvStore {
         empty: Mvcc,
     ) -> Result<Self, SnapshotError> {
         let (mvcc, auth, leases) = snapshot::restore(snapshot, empty)?;
-        Ok(Self { mvcc, auth: Arc::new(auth), leases })
+        Ok(Self::from_parts(mvcc, auth, leases))
     }
 
     /// Enables incremental snapshots. Values larger than 1 KiB become [`Blob`](raft_core::Blob)s,

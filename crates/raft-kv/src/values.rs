@@ -17,6 +17,7 @@
 mod cached;
 mod held;
 mod stored;
+mod switch;
 mod unwritten;
 
 use core::fmt;
@@ -32,12 +33,15 @@ use raft_core::{BlobId, BlobStore, SnapshotError};
 pub(crate) use self::held::Held;
 pub(crate) use self::stored::{Pass, StoredValue};
 pub use self::stored::{StoredBlob, ValueError};
+use self::switch::Switch;
+pub(crate) use self::switch::{Decision, Size};
 use self::unwritten::Unwritten;
 use crate::mvcc::{as_u64, blob_id};
 
 /// The large values of a store.
 pub struct Values {
     files: Box<dyn BlobStore>,
+    switch: Switch,
     cache: Cache<BlobId, Bytes, Allocated>,
     unwritten: RwLock<Unwritten>,
     unwritten_bytes: AtomicU64,
@@ -159,6 +163,7 @@ impl Values {
         let due_bytes = (cache.capacity() / 8).clamp(BATCH_BYTES_MIN, BATCH_BYTES);
         Self {
             files,
+            switch: Switch::on(),
             cache,
             unwritten,
             unwritten_bytes,

@@ -62,6 +62,7 @@ pub use self::help::help;
 pub(crate) use self::help::short_help;
 pub use self::logs::{LogFormat, LogLevel, LogOutput, LogRotation};
 pub use self::memory::ValueMemory;
+pub(crate) use self::memory::ValuePlacement;
 pub use self::retention::Retention;
 pub use self::tls::Ports;
 pub use self::url::{Scheme, Url};
@@ -150,10 +151,10 @@ pub struct Config {
     pub snapshot_send_rate: Option<u64>,
     /// How this member compresses its snapshots. By default, it doesn't.
     pub snapshot_compression: SnapshotCompression,
-    /// Whether large values are kept in files that snapshots refer to, instead of being copied into
-    /// each snapshot. Off by default.
+    /// Whether large values are always kept in files that snapshots refer to. By default, a member
+    /// switches to files once its large values outgrow the cache.
     pub has_incremental_snapshots: bool,
-    /// The memory limits that apply with incremental snapshots, or `None` without them.
+    /// The memory limits for values in files, or `None` if the member never uses files.
     pub value_memory: Option<ValueMemory>,
     /// The maximum size of a client request, in bytes. Defaults to 1.5 MiB.
     pub max_request_bytes: u64,
@@ -539,7 +540,8 @@ fn read_environment(
                 "conflicting settings: both --{name} and the environment variable {variable} are \
                  set; remove the flag or unset the variable"
             ));
-        } else if row.flag.kind == go_flags::Kind::Switch && go_flags::switch(value).is_none() {
+        } else if row.flag.kind == go_flags::Kind::Switch && !go_flags::is_switch_value(name, value)
+        {
             parsed.problems.push(format!(
                 "{variable}={value} is neither true nor false; use {variable}=true or unset it"
             ));

@@ -36,6 +36,7 @@ pub(crate) mod slow_disk;
 pub(crate) mod start;
 pub mod state_machine;
 pub(crate) mod survey;
+pub(crate) mod switch_to_files;
 pub(crate) mod transport;
 pub mod trouble;
 pub(crate) mod values;

@@ -147,6 +147,17 @@ pub trait BlobStore: Send + Sync {
 
     /// How often a blob that counted as intact has failed a read.
     fn failures(&self) -> u64;
+
+    /// The free space of the disk, if that is known.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// The uncompressed size, without blobs, of the snapshot that was last opened for the state
+    /// machine. It is zero if there was none.
+    fn opened_snapshot_bytes(&self) -> u64 {
+        0
+    }
 }
 
 /// One piece of a snapshot, as returned by [`SnapshotSource::next_part`].

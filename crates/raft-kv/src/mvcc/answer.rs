@@ -47,17 +47,6 @@ pub enum Unanswered {
     /// A compare or a sort needs a value that cannot be read.
     #[error(transparent)]
     Unreadable(#[from] ValueError),
-    /// The values of a sort do not fit into memory.
-    #[error(
-        "sorting this range would load {bytes} bytes of values from disk, but the limit is \
-         {limit}; narrow the range, or sort by another field"
-    )]
-    TooMuchToSort {
-        /// The size of the stored values.
-        bytes: u64,
-        /// The limit for it.
-        limit: u64,
-    },
     /// The lists take too much memory, or the caller has stopped the work.
     #[error("the response would list more than 16 million keys; set a limit on each range")]
     TooManyKeys,

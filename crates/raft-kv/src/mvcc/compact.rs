@@ -114,7 +114,10 @@ impl Mvcc {
         let (version, replaced_bytes) =
             (&change.version, change.replaced.as_ref().map_or(0, version_bytes));
         self.bytes -= CHANGE_BYTES + replaced_bytes;
-        change.replaced.iter().for_each(|replaced| self.stored.remove(replaced));
+        if let Some(replaced) = &change.replaced {
+            self.stored.remove(replaced);
+            self.movable_bytes -= replaced.movable_bytes();
+        }
         if version.is_tombstone() {
             if self.unreclaimed < self.unreleased {
                 self.released_bytes -= tombstone_bytes(version);
@@ -152,6 +155,7 @@ impl Mvcc {
         if let Some(old) = change.replaced.as_ref().filter(|old| old.modified() < self.compacted) {
             self.bytes -= version_bytes(old);
             self.stored.remove(old);
+            self.movable_bytes -= old.movable_bytes();
             self.history.get_mut(number).replaced = None;
         }
         self.unreleased = number + 1;

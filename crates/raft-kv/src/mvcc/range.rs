@@ -7,8 +7,7 @@
 use core::cmp::Ordering;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use super::{ChangeNumber, Mvcc, Revision, Unanswered, Value, Version, as_u64};
-use crate::values::{Pass, ValueError};
+use super::{ChangeNumber, Mvcc, Revision, Unanswered, Version, as_u64};
 use crate::{RangeRequest, RangeResponse, RequestError, SortOrder, SortTarget};
 
 /// The keys that `key` and `range_end` of a request select.
@@ -120,39 +119,6 @@ impl Mvcc {
         }
         versions.truncate(returned);
         Ok(Found { versions, more, count: as_count(count) })
-    }
-
-    /// As [`sort`], for which all stored values have to be in memory at once.
-    fn sort_by_value(
-        &self,
-        request: &RangeRequest<'_>,
-        versions: &mut Vec<&Version>,
-        first: usize,
-        stop: &AtomicBool,
-    ) -> Result<(), Unanswered> {
-        if versions.len() < 2 {
-            return Ok(());
-        }
-        let stored = || versions.iter().copied().filter(|version| version.is_stored());
-        let bytes = as_u64(stored().map(|version| version.value().len()).sum());
-        if bytes > SORTED_BYTES_MAX {
-            return Err(Unanswered::TooMuchToSort { bytes, limit: SORTED_BYTES_MAX });
-        }
-        let mut read = Vec::new();
-        if let Some(mut pass) = self.held.as_ref().map(|held| Pass::new(held, stored())) {
-            let values = stored().take_while(|_| !stop.load(Relaxed)).map(|it| pass.read(it));
-            read = values.collect::<Result<_, ValueError>>()?;
-        }
-        let mut read = read.iter();
-        let pairs = versions.iter().map_while(|version| match version.value() {
-            Value::Bytes(value) => Some((value, *version)),
-            Value::Stored(_) => Some((&read.next()?[..], *version)),
-        });
-        let mut pairs: Vec<_> = pairs.collect();
-        let first = first.min(pairs.len());
-        sort(request, &mut pairs, (|one, two| one.0.cmp(two.0), |it| it.1.key()), first, stop);
-        *versions = pairs.into_iter().map(|(_, version)| version).collect();
-        Ok(())
     }
 
     /// Whether a range is answered within some ten microseconds, wherever it is.
@@ -302,7 +268,7 @@ fn is_by_key_descending(request: &RangeRequest<'_>) -> bool {
 }
 
 /// Brings the `first` versions of the answer to the front, in order; equal ones are in key order.
-fn sort<T>(
+pub(super) fn sort<T>(
     request: &RangeRequest<'_>,
     found: &mut [T],
     (by, key): (impl Fn(&T, &T) -> Ordering, fn(&T) -> &[u8]),
@@ -341,7 +307,5 @@ const LEAF_KEYS: usize = 64;
 const SEARCH_KEYS: u64 = 8;
 /// To sort by this many bytes of a value takes about as long as to visit a key.
 const SORTED_BYTES_PER_KEY: usize = 512;
-/// The stored values that one range may sort.
-const SORTED_BYTES_MAX: u64 = 64 << 20;
 /// To sort this many keys takes some milliseconds.
 const SORTED_AT_ONCE_MAX: usize = 8192;

@@ -10,10 +10,10 @@ use crate::lease::Leases;
 use crate::{AuthStore, Command, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 
 /// A seeded generator: an odd multiplier and the high bits.
-struct Random(u64);
+pub(super) struct Random(pub(super) u64);
 
 impl Random {
-    fn below(&mut self, end: u64) -> u64 {
+    pub(super) fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
         (self.0 >> 33) % end
     }

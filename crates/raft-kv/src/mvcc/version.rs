@@ -183,6 +183,20 @@ impl Version {
         self.has_blob_ids() && self.0.slice.last() == Some(&1)
     }
 
+    /// The length of the value if it's large and not stored, or else zero.
+    pub(crate) fn movable_bytes(&self) -> u64 {
+        // Most versions are too short to need a closer look.
+        if self.0.slice.len() <= SMALL_VALUE_BYTES_MAX {
+            return 0;
+        }
+        match self.value() {
+            Value::Bytes(value) if value.len() > SMALL_VALUE_BYTES_MAX => {
+                super::as_u64(value.len())
+            }
+            Value::Bytes(_) | Value::Stored(_) => 0,
+        }
+    }
+
     /// The blobs of a stored value; none for any other.
     pub(crate) fn stored_ids(&self) -> impl Iterator<Item = BlobId> {
         decode_ids(if self.is_stored() { self.blob_ids() } else { &[] })

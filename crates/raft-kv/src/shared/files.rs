@@ -18,15 +18,30 @@ use crate::{Action, Command, RequestError, TxnRequest};
 
 #[doc(hidden)]
 impl SharedStore {
-    /// Keeps large values there, and makes snapshots incremental. Call it once, before the store
-    /// gets its data.
+    /// Keeps large values there, and makes snapshots incremental, as soon as the files are
+    /// [in use](Values::only_above). Call it once, before the store gets its data.
     pub fn keep_values_in(&self, values: Arc<Values>) {
         self.write().mvcc_mut().keep_values_in(self.0.values.get_or_init(|| values));
     }
 
     /// Where the large values are, unless that is memory.
     pub fn values(&self) -> Option<&Arc<Values>> {
+        self.offered_values().filter(|values| values.is_in_use())
+    }
+
+    /// Where the large values are, or would be after a switch to files.
+    pub fn offered_values(&self) -> Option<&Arc<Values>> {
         self.0.values.get()
+    }
+
+    /// Hands a few of the values from before the switch to the files, which blocks commands for
+    /// about a millisecond. Returns whether there was anything left to do. The caller has to
+    /// [write](Values::write) them.
+    pub fn move_values(&self) -> bool {
+        let mut store = self.write();
+        let has_moved = store.move_values();
+        self.copy_bytes(&store);
+        has_moved
     }
 
     /// The part of [`bytes`](Self::bytes) that is in files, read without the lock.
@@ -75,8 +90,9 @@ impl SharedStore {
 
     /// A blob for a peer, which has it in the value that a revision gave to a key.
     pub fn copy_of_blob(&self, id: BlobId, key: &[u8], revision: i64) -> Option<Bytes> {
-        if let Some(values) = self.values() {
-            return (id.size() <= Blob::BYTES_MAX).then(|| values.read_here(id).ok())?;
+        let files = self.values().filter(|_| id.size() <= Blob::BYTES_MAX);
+        if let Some(stored) = files.and_then(|values| values.read_here(id).ok()) {
+            return Some(stored);
         }
         let (frozen, revision) = (self.read().mvcc().clone(), Revision::new(revision));
         // The key is left out if it is long, and the same revision may have deleted it again.

@@ -13,8 +13,8 @@ use crate::digest::Digest;
 use crate::lease::Leases;
 use crate::mvcc::{Mvcc, Revision, SMALL_VALUE_BYTES_MAX, Value, Version, Written, decode_ids};
 
-/// Reads a snapshot into a new map, which keeps its values as the `empty` one does. If that is in
-/// files, large records come without their values, and the source has to
+/// Reads a snapshot into a new map, which keeps its values as the `empty` one does. If that has
+/// files, even unused ones, large records come without their values, and the source has to
 /// [make room](crate::Values::make_room) for those of a whole snapshot.
 ///
 /// # Errors
@@ -22,10 +22,10 @@ use crate::mvcc::{Mvcc, Revision, SMALL_VALUE_BYTES_MAX, Value, Version, Written
 /// [`SnapshotError`] if the source fails, or if its bytes are not a complete, sound snapshot.
 pub(crate) fn restore(
     source: &mut dyn SnapshotSource,
-    empty: Mvcc,
+    mut empty: Mvcc,
 ) -> Result<(Mvcc, AuthStore, Leases), SnapshotError> {
-    let held = empty.held.clone();
-    let mut stream = Stream { source, chunk: Bytes::new(), at: 0, has_blobs: held.is_none() };
+    let has_files = empty.begin_loading();
+    let mut stream = Stream { source, chunk: Bytes::new(), at: 0, has_blobs: !has_files };
     let Header { revision, compacted, auth, mut leases } = read_header(&mut stream)?;
 
     let mut restored = Restored {
@@ -47,7 +47,8 @@ pub(crate) fn restore(
     let mut mvcc = restored.end(&mut stream)?;
     // The tombstones at the compacted revision must not make a restored store full.
     mvcc.reclaim(usize::MAX);
-    if let Some(held) = held {
+    mvcc.end_loading();
+    if let Some(held) = &mvcc.held {
         held.values().warm(&mvcc);
         // The snapshot keeps the blobs only while it is read. A review finds the missing ones.
         mvcc.keep_blobs(|_, id| held.count_if_lacking(id));

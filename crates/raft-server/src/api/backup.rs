@@ -104,7 +104,7 @@ struct Frozen {
 }
 
 enum Content {
-    Etcd(Export),
+    Etcd(Box<Export>),
     Raftd {
         keys: u64,
         /// The snapshot that is read to learn the length.
@@ -117,7 +117,7 @@ enum Content {
 impl Content {
     fn freeze(machine: &Machine, format: BackupFormat) -> Result<Self, FatalError> {
         Ok(match format {
-            BackupFormat::Etcd => Self::Etcd(machine.store.export()),
+            BackupFormat::Etcd => Self::Etcd(Box::new(machine.store.export())),
             BackupFormat::Raftd => Self::Raftd {
                 keys: machine.store.stats().keys,
                 first: machine.blank_snapshot(),
@@ -240,7 +240,7 @@ async fn send_all(member: &Member, frozen: Frozen, sender: &Sender) -> Result<u6
         Content::Etcd(export) => {
             let (header, sender) = (member.header(revision), sender.clone());
             let backup = database::Backup {
-                store: export,
+                store: *export,
                 applied,
                 cluster: ClusterId::new(member.raft_cluster.get()),
                 members: member.members().await,

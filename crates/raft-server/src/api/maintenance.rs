@@ -114,7 +114,7 @@ impl Maintenance for Api {
         if !raft.metrics().has_disk_room() {
             raft.compact_log();
         }
-        if self.0.config.has_incremental_snapshots {
+        if self.0.store.values().is_some() {
             defragment_files(&self.0).await?;
         }
         // The answer of etcd has no header.

@@ -9,7 +9,7 @@ use std::os::unix::fs::{
 use std::path::{Path, PathBuf};
 
 use crate::commands::recover::write::{AUDIT, FENCE};
-use crate::member::marker::{CAUGHT_UP, CORRUPT, FORCED, JOINED};
+use crate::member::marker::{CAUGHT_UP, CORRUPT, FORCED, JOINED, VALUE_FILES};
 use crate::member::remembered::{self, NAME, TOKEN};
 use crate::shell::quote_path;
 
@@ -264,7 +264,7 @@ fn restrict(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
 }
 
 /// The names that a member creates in its data directory.
-pub(super) const OURS: [&str; 16] = [
+pub(super) const OURS: [&str; 17] = [
     "LOCK",
     "SUPER",
     "SUPER.new",
@@ -277,6 +277,7 @@ pub(super) const OURS: [&str; 16] = [
     TOKEN,
     FORCED,
     CAUGHT_UP,
+    VALUE_FILES,
     CORRUPT,
     JOINED,
     FENCE,

@@ -85,9 +85,8 @@ newer than the survivors' data, use 'raftd restore'.
   --peer-cert-file, --peer-key-file, --peer-trusted-ca-file
         If the members use TLS for peer traffic, pass all three with the same values as for raftd.
   --accept-damaged-values
-        Recover even if value files are corrupted. Start the recovered member with
-        --incremental-snapshots, and it logs the affected keys. Overwrite those keys and compact
-        before you add other members.
+        Recover even if value files are corrupted. When you start the recovered member, it logs the
+        affected keys. Overwrite those keys and compact before you add other members.
   --accept-data-loss
         If a transaction in the log needs a corrupted value for a less-than or greater-than
         comparison, drop that transaction and all later writes. Requires --accept-damaged-values.

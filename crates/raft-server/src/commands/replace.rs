@@ -20,7 +20,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use super::data_dir::{GUARD, keep_etcd_out, log_files};
-use crate::member::marker::{CAUGHT_UP, CORRUPT, JOINED};
+use crate::member::marker::{CAUGHT_UP, CORRUPT, JOINED, VALUE_FILES};
 
 const PART: &str = "replacement.part";
 const READY: &str = "replacement.ready";
@@ -29,7 +29,7 @@ const NEW_LOG: &str = "wal/replacement";
 
 /// The old data, apart from the log. `SUPER` goes first, so that no other command mistakes the
 /// remains for a data directory.
-const OLD: [&str; 9] = [
+const OLD: [&str; 10] = [
     "SUPER",
     "snapshots",
     "CATALOG",
@@ -37,6 +37,7 @@ const OLD: [&str; 9] = [
     "member/snap",
     "member/wal",
     CAUGHT_UP,
+    VALUE_FILES,
     CORRUPT,
     JOINED,
 ];

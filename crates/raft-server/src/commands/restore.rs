@@ -50,6 +50,7 @@ use crate::config::{ClusterState, Config, ConfigError};
 use crate::member::join::MemberIdentity;
 use crate::member::marker::{self, RESTORING};
 use crate::member::state_machine::Machine;
+use crate::member::switch_to_files;
 
 pub(super) mod convert;
 pub mod drill;
@@ -75,8 +76,8 @@ FILE is a snapshot from 'raftctl snapshot save' or 'etcdctl snapshot save', take
 from etcd 3.4 to 3.7. URL is a cluster's --backup-url. By default, the newest state at URL is
 restored. To see the other points that you can restore, run 'raftctl backup list URL'.
 
-The command also accepts raftd's other flags and ETCD_ environment variables. With
---incremental-snapshots, large values stay on disk and don't have to fit in memory.
+The command also accepts raftd's other flags and ETCD_ environment variables. The large values of a
+large backup go straight to disk, so they don't have to fit in memory.
 
   --to-revision
         Restore the state right after this revision was written.
@@ -271,13 +272,14 @@ pub fn run(options: &RestoreOptions) -> ExitCode {
         _ = writeln!(io::stderr(), "raftd restore: warning: {warning}");
     }
     let bytes = fs::metadata(&options.file).map_or(0, |it| it.len());
-    if !options.config.has_incremental_snapshots
+    if options.config.value_memory.is_none()
         && let Some(memory) = Memory::of_process().bytes().filter(|memory| bytes > memory / 2)
     {
         _ = writeln!(
             io::stderr(),
             "raftd restore: warning: the backup ({bytes} bytes) may not fit in memory ({memory} \
-             bytes); add --incremental-snapshots to keep large values on disk"
+             bytes); to keep large values on disk, remove --incremental-snapshots=false and \
+             --allow-downgrade"
         );
     }
     let _progress = Progress::of("restore");
@@ -615,7 +617,8 @@ fn read_marked(options: &RestoreOptions) -> Result<(Source, File), RestoreError>
     let remove_values = || has_only_values(directory).then(|| fs::remove_dir_all(&snapshots));
     // An interrupted restore may have left values.
     remove_values();
-    let files = options.config.has_incremental_snapshots.then(|| Files::of_member(&snapshots));
+    let threshold_bytes = switch_to_files::threshold_bytes(&options.config);
+    let files = options.config.value_memory.map(|_| Files::of_member(&snapshots, threshold_bytes));
     let read =
         files.transpose().map_err(Into::into).and_then(|files| read(options, files.as_ref()));
     let source = read.and_then(|source| {

@@ -42,7 +42,7 @@ use crate::frontend::listener::Listener;
 use crate::frontend::worker_pool::WorkerPool;
 use crate::member::backups;
 use crate::member::corruption_check::compare_data;
-use crate::member::fitness::{Fitness, Reason, lead_only_while_applying};
+use crate::member::fitness::{Fitness, Reason};
 use crate::member::freshness::{CatchUp, follow_cluster};
 use crate::member::incremental_snapshots;
 use crate::member::isolation::{isolation_for, track_isolation};
@@ -59,7 +59,7 @@ use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::survey::Process;
 use crate::member::values::{self, ValueFiles};
 use crate::member::writes::OVERLAP_VERSION;
-use crate::member::{Member, remembered, transport, trouble};
+use crate::member::{Member, remembered, switch_to_files, transport, trouble};
 use crate::store::auto_compaction::{compact_periodically, compact_to_fit};
 use crate::store::proposer::Proposer;
 use crate::store::quota::Quota;
@@ -248,12 +248,7 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(announce_when_ready(Arc::clone(member)));
     background.spawn(tick_leases(Arc::clone(member)));
     background.spawn(incremental_snapshots::follow(Arc::clone(member)));
-    if let Some(stored) = member.store.values() {
-        background.spawn(values::write(Arc::clone(member), Arc::clone(stored)));
-        background.spawn(lead_only_while_applying(Arc::clone(member), Arc::clone(stored)));
-        background.spawn(incremental_snapshots::defrag_full_disk(Arc::clone(member)));
-        background.spawn(values::mend(Arc::clone(member), Arc::clone(stored)));
-    }
+    background.spawn(switch_to_files::follow(Arc::clone(member)));
     let (raft, store) = (member.raft.clone(), member.store.clone());
     background.spawn(compact_periodically(raft, store, member.config.retention));
     let own = Arc::clone(member);
@@ -356,6 +351,7 @@ fn machine_for(
             member: Arc::clone(member),
             runtime: tokio::runtime::Handle::current(),
         }),
+        switch_bytes: switch_to_files::threshold_bytes(config),
         ..Machine::default()
     }
 }

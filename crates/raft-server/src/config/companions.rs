@@ -71,7 +71,7 @@ fn without_effect(config: &Config, parsed: &Parsed) -> Vec<String> {
     let (interval, timeout) = ("grpc-keepalive-interval", "grpc-keepalive-timeout");
     [
         ("discovery-srv-name", config.discovery.is_none(), "without --discovery-srv"),
-        ("value-cache-bytes", config.value_memory.is_none(), "without --incremental-snapshots"),
+        ("value-cache-bytes", config.value_memory.is_none(), "when all values stay in memory"),
         ("auto-tls", parsed.is_on("auto-tls") && has("cert-file"), "when --cert-file is set"),
         (
             "peer-auto-tls",

@@ -186,7 +186,7 @@ impl Setting {
             // etcd reads the words of YAML 1.1 for true and false.
             (Kind::Switch, "y" | "yes" | "on", _) if is_plain => "true".to_owned(),
             (Kind::Switch, "n" | "no" | "off", _) if is_plain => "false".to_owned(),
-            (Kind::Switch, ..) if go_flags::switch(&text).is_none() => {
+            (Kind::Switch, ..) if !go_flags::is_switch_value(row.flag.name, &text) => {
                 return Err(format!("{} {text:?} is neither true nor false", self.key));
             }
             // Times in etcd's file are nanoseconds.

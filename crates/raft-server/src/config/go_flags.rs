@@ -129,7 +129,7 @@ pub(super) fn parse_with_warnings(
                 })
             }
             (Kind::Switch | Kind::Ignored, None) => Ok("true".to_owned()),
-            (Kind::Switch, Some(value)) if switch(&value).is_some() => Ok(value),
+            (Kind::Switch, Some(value)) if is_switch_value(flag.name, &value) => Ok(value),
             (Kind::Switch, Some(value)) => Err(bad_switch(name, &value)),
         };
         match value {
@@ -165,6 +165,14 @@ pub fn switch(text: &str) -> Option<bool> {
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
         _ => None,
     }
+}
+
+/// The switches that are neither on nor off by default. They also accept the value `auto`.
+const AUTOMATIC_SWITCHES: [&str; 1] = ["incremental-snapshots"];
+
+/// Whether the switch with this name accepts a value.
+pub(super) fn is_switch_value(name: &str, text: &str) -> bool {
+    switch(text).is_some() || text == "auto" && AUTOMATIC_SWITCHES.contains(&name)
 }
 
 /// Reads a whole number as Go does: `0x1f`, `0b11`, octal as `0o17` or `017`, with underscores

@@ -1,18 +1,40 @@
-//! Shares the memory of a member with `--incremental-snapshots` between its cache and its index.
+//! Reads where a member keeps its large values, and shares its memory between cache and index.
 
 use std::fs;
 use std::path::Path;
 
+use super::Config;
 use super::flag_table::flag;
-use super::go_flags::Parsed;
+use super::go_flags::{Parsed, switch};
+
+/// Where a member keeps the values that are larger than 1 KiB.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ValuePlacement {
+    /// In memory until they outgrow the cache, and in files from then on.
+    #[default]
+    Automatic,
+    Files,
+    Memory,
+}
+
+impl Config {
+    pub(crate) const fn value_placement(&self) -> ValuePlacement {
+        match self.value_memory {
+            None => ValuePlacement::Memory,
+            Some(_) if self.has_incremental_snapshots => ValuePlacement::Files,
+            Some(_) => ValuePlacement::Automatic,
+        }
+    }
+}
 
 /// The memory limits for a member that keeps large values in files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueMemory {
-    /// The size of the value cache, in bytes. Defaults to one eighth of the memory limit.
+    /// The size of the value cache, in bytes. Defaults to 128 MiB, or to one eighth of the
+    /// available memory if that is less.
     pub cache_bytes: u64,
-    /// The memory limit for keys, revisions, and small values, or `None` if the available memory is
-    /// unknown.
+    /// The memory limit for keys, revisions, and small values, or `None` if there is no limit. Only
+    /// `--incremental-snapshots=true` sets one, and only if the available memory is known.
     pub index_bytes_max: Option<u64>,
 }
 
@@ -24,8 +46,9 @@ pub(crate) struct Memory {
     machine: Option<u64>,
 }
 
-/// Without a limit, other programs share the machine, and the page cache uses what they leave.
-const SHARED_CACHE_BYTES_MAX: u64 = 256 << 20;
+/// The largest default cache. With it, a store of two million large values needs less memory than
+/// it does in etcd. Any spare memory still speeds up reads, as page cache.
+const CACHE_BYTES_MAX: u64 = 128 << 20;
 
 impl Memory {
     pub(crate) fn of_process() -> Self {
@@ -62,25 +85,31 @@ impl Memory {
     /// The index gets two thirds of what the cache leaves. The rest is for requests, the log, and
     /// the values that wait for their files.
     fn share(self, cache_bytes: Option<u64>) -> ValueMemory {
-        let shared = self.machine.map_or(u64::MAX, |bytes| bytes / 8).min(SHARED_CACHE_BYTES_MAX);
-        let cache_bytes = cache_bytes.unwrap_or_else(|| self.limit.map_or(shared, |it| it / 8));
+        let default = self.bytes().map_or(u64::MAX, |bytes| bytes / 8).min(CACHE_BYTES_MAX);
+        let cache_bytes = cache_bytes.unwrap_or(default);
         let index_bytes_max = self.bytes().map(|bytes| bytes.saturating_sub(cache_bytes) / 3 * 2);
         ValueMemory { cache_bytes, index_bytes_max }
     }
 }
 
-/// Reads the flags; `None` without `--incremental-snapshots`.
+/// Reads the flags; `None` if all values stay in memory.
 pub(super) fn value_memory(parsed: &mut Parsed) -> Option<ValueMemory> {
     let is_chosen = parsed.text("value-cache-bytes").is_some_and(|it| it != "auto");
     let chosen = is_chosen.then(|| parsed.number(flag("value-cache-bytes"), 0, (0, 1 << 44)));
-    let memory = parsed.is_on("incremental-snapshots").then(Memory::of_process)?;
+    let forced = parsed.text("incremental-snapshots").and_then(switch);
+    // The releases that `--allow-downgrade` is for can't read value files.
+    let may_use_files = forced.unwrap_or_else(|| !parsed.is_on("allow-downgrade"));
+    let memory = may_use_files.then(Memory::of_process)?;
     if let Some((chosen, bytes)) = chosen.zip(memory.bytes()).filter(|(it, bytes)| it >= bytes) {
         parsed.problems.push(format!(
             "--value-cache-bytes={chosen} would use all {bytes} bytes of memory available to this \
              process; set it to auto, or to about one eighth of that memory"
         ));
     }
-    Some(memory.share(chosen))
+    let shares = memory.share(chosen);
+    // A switch that the operator didn't ask for must not make the member refuse any write.
+    let index_bytes_max = shares.index_bytes_max.filter(|_| forced.is_some());
+    Some(ValueMemory { index_bytes_max, ..shares })
 }
 
 #[cfg(test)]
@@ -99,21 +128,40 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_takes_an_eighth_of_the_lowest_limit_in_either_version_of_cgroups() {
+    fn cache_and_index_share_the_lowest_limit_in_either_version_of_cgroups() {
         let container =
             [("/proc/self/cgroup", "0::/\n"), ("/sys/fs/cgroup/memory.max", "1610612736\n")];
-        assert_eq!([None, Some(0)].map(|it| shares(&container, it)), [(192, 896), (0, 1024)]);
+        assert_eq!([None, Some(0)].map(|it| shares(&container, it)), [(128, 938), (0, 1024)]);
         let unit = [
             ("/proc/self/cgroup", "0::/system.slice/raftd.service\n"),
             ("/sys/fs/cgroup/system.slice/raftd.service/memory.max", "max\n"),
             ("/sys/fs/cgroup/system.slice/memory.max", "4294967296\n"),
         ];
-        assert_eq!(shares(&unit, None), (512, 2389));
+        assert_eq!(shares(&unit, None), (128, 2645));
         let first_version = [
             ("/proc/self/cgroup", "5:cpu:/other\n4:memory:/docker/1f\n0::/\n"),
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "1610612736\n"),
         ];
-        assert_eq!(shares(&first_version, None), (192, 896));
+        assert_eq!(shares(&first_version, None), (128, 938));
+    }
+
+    #[test]
+    fn the_flags_choose_the_placement_and_only_forced_files_limit_the_index() {
+        let cases: [(&[&str], _); 6] = [
+            (&[], ValuePlacement::Automatic),
+            (&["--incremental-snapshots=auto"], ValuePlacement::Automatic),
+            (&["--incremental-snapshots"], ValuePlacement::Files),
+            (&["--incremental-snapshots=false"], ValuePlacement::Memory),
+            (&["--allow-downgrade"], ValuePlacement::Memory),
+            (&["--allow-downgrade", "--incremental-snapshots=auto"], ValuePlacement::Memory),
+        ];
+        for (flags, placement) in cases {
+            let arguments: Vec<_> = flags.iter().map(ToString::to_string).collect();
+            let config = Config::parse(&arguments, &[]).unwrap();
+            assert_eq!(config.value_placement(), placement, "{flags:?}");
+            let limit = config.value_memory.and_then(|memory| memory.index_bytes_max);
+            assert!(limit.is_none() || placement == ValuePlacement::Files, "{flags:?}");
+        }
     }
 
     #[test]
@@ -126,9 +174,9 @@ mod tests {
             ];
             shares(&files, None).0
         };
-        assert_eq!(cache("max\n", "1073741824\n"), 128);
-        assert_eq!(cache("4294967296\n", "1073741824\n"), 128);
-        assert_eq!(cache("4294967296\n", "max\n"), 512);
+        assert_eq!(cache("max\n", "536870912\n"), 64);
+        assert_eq!(cache("4294967296\n", "536870912\n"), 64);
+        assert_eq!(cache("4294967296\n", "max\n"), 128);
     }
 
     #[test]
@@ -137,8 +185,8 @@ mod tests {
             ("/proc/self/cgroup", "4:memory:/\n"),
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
         ];
-        assert_eq!([shares(&[], None), shares(&unlimited, None)], [(256, 5290); 2]);
+        assert_eq!([shares(&[], None), shares(&unlimited, None)], [(128, 5376); 2]);
         let unknown = Memory::read(|_| None).share(None);
-        assert_eq!(unknown, ValueMemory { cache_bytes: 256 << 20, index_bytes_max: None });
+        assert_eq!(unknown, ValueMemory { cache_bytes: 128 << 20, index_bytes_max: None });
     }
 }

@@ -12,6 +12,7 @@ use raft_runtime::{Consistency, ReadError};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::schedule::{Schedule, Seen};
+use crate::config::ValuePlacement;
 use crate::member::Member;
 use crate::member::cluster_flag::ClusterFlag;
 use crate::member::values::{PAUSE_FACTOR, release, release_compacted};
@@ -27,7 +28,8 @@ const ROUNDS: u32 = 3;
 fn see(member: &Member) -> Seen {
     let (stats, values) = (member.raft.metrics().snapshots(), member.store.values());
     Seen {
-        has_flag: member.config.has_incremental_snapshots,
+        placement: values
+            .map_or_else(|| member.config.value_placement(), |_| ValuePlacement::Files),
         is_incremental: member.gives_blobs.load(Ordering::Relaxed),
         is_catching_up: member.raft.catch_up_progress().is_some(),
         store_bytes: member.store.bytes(),
@@ -52,8 +54,13 @@ pub(crate) async fn follow(member: Arc<Member>) {
     let (mut schedule, began) = (Schedule::new(see(&member)), Instant::now());
     let mut release_at = began;
     loop {
-        if member.config.has_incremental_snapshots {
-            choose_format(&member, member.raft.can_all_read_blobs().await);
+        // A member that hasn't switched asks no peer. It still follows the format of a snapshot
+        // that it fetches, because loading that snapshot makes it switch.
+        let has_switched = member.store.values().is_some();
+        let can_all_read = if has_switched { member.raft.can_all_read_blobs().await } else { None };
+        choose_format(&member, can_all_read);
+        if member.store.values().is_some() != has_switched {
+            continue;
         }
         let seen = see(&member);
         for line in schedule.news(seen) {

@@ -26,6 +26,9 @@ pub(crate) const FORCED: &str = "FORCED";
 /// A restore into this directory has begun and not ended.
 pub(crate) const RESTORING: &str = "RESTORING";
 
+/// The member has switched to keeping its large values in files, and doesn't switch back by itself.
+pub(crate) const VALUE_FILES: &str = "VALUE_FILES";
+
 /// One such flag, with its value in memory.
 #[derive(Debug)]
 pub(crate) struct Marker {
@@ -76,7 +79,7 @@ impl Marker {
 
 /// Removes the markers that an earlier log has left in a directory, before a new log begins there.
 pub(crate) fn remove_all(directory: &Path) -> io::Result<()> {
-    [CAUGHT_UP, CORRUPT].into_iter().try_for_each(|name| write(directory, name, false))
+    [CAUGHT_UP, CORRUPT, VALUE_FILES].into_iter().try_for_each(|name| write(directory, name, false))
 }
 
 /// Copies the marker `CORRUPT` to the directory that has a copy of the data.

@@ -219,8 +219,10 @@ pub struct Machine {
     pub(crate) tail_revision: i64,
     /// Whether a snapshot passes on the blobs of the store (`incremental_snapshots.rs`).
     pub(crate) gives_blobs: Arc<AtomicBool>,
-    /// Set in a member that keeps large values in the files of its node (`values.rs`).
+    /// Set in a member that may keep large values in the files of its node (`values.rs`).
     pub(crate) value_files: Option<ValueSettings>,
+    /// If set, those files stay unused until the large values exceed this size.
+    pub(crate) switch_bytes: Option<u64>,
 }
 
 impl Default for Machine {
@@ -240,6 +242,7 @@ impl Default for Machine {
             tail_revision: 1,
             gives_blobs: Arc::default(),
             value_files: None,
+            switch_bytes: None,
         }
     }
 }
@@ -475,7 +478,8 @@ impl StateMachine for Machine {
 
     fn take_blob_store(&mut self, blobs: Box<dyn BlobStore>) -> bool {
         let Some(settings) = &self.value_files else { return false };
-        self.store.keep_values_in(settings.values_in(blobs));
+        self.store
+            .keep_values_in(Arc::new(settings.values_in(blobs).only_above(self.switch_bytes)));
         true
     }
 }

@@ -34,10 +34,10 @@ pub(crate) struct ValueSettings {
 }
 
 impl ValueSettings {
-    pub(super) fn values_in(&self, files: Box<dyn BlobStore>) -> Arc<Values> {
+    pub(super) fn values_in(&self, files: Box<dyn BlobStore>) -> Values {
         let values = Values::new(files, self.cache_bytes).on_disk_of(self.disk_bytes);
         values.ask(peers::of(Arc::clone(&self.member), self.runtime.clone()));
-        Arc::new(values)
+        values
     }
 }
 
@@ -132,7 +132,7 @@ fn describe_losses(count: u64) -> Option<String> {
 }
 
 /// Runs work that waits for the disk. Its panic stops the member, as that of any task does.
-async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(super) async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(done) => done,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),

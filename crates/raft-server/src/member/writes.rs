@@ -106,7 +106,8 @@ impl Member {
     }
 
     /// Refuses a transaction that orders a value without a good copy. In the log, it would stop
-    /// each member that lacks one.
+    /// each member that lacks one. The timeout also refuses a transaction whose values take so long
+    /// to read that it would hold up the writes behind it.
     async fn must_read_compared(
         &self,
         command: Vec<u8>,
@@ -120,7 +121,7 @@ impl Member {
         let read = self.turns.run(connection, Work::Order, read);
         timeout(self.config.operation_timeout(), read).await.map_err(|_| {
             let text = "etcdserver: timed out reading values from disk for the transaction's \
-                        comparisons; try another member";
+                        comparisons; narrow the compared ranges, or try another member";
             Status::unavailable(text)
         })?
     }
@@ -183,14 +184,6 @@ pub(crate) fn must_be_affordable(cost: &Cost<'_>) -> Result<(), Status> {
              but the limit is {TXN_KEYS_MAX}; split it, or narrow its ranges"
         )));
     }
-    if cost.ordered > ORDERED_KEYS_MAX {
-        return Err(Status::invalid_argument(format!(
-            "etcdserver: the transaction would test {} values in less-than or greater-than \
-             comparisons, but the limit with --incremental-snapshots is {ORDERED_KEYS_MAX}; narrow \
-             the compared ranges",
-            cost.ordered
-        )));
-    }
     if bytes > KEPT_BYTES_MAX && cost.uncertain > 1 {
         return Err(Status::invalid_argument(format!(
             "etcdserver: the puts with ignore_value would store {bytes} bytes, but the limit per \
@@ -210,9 +203,6 @@ fn weight(cost: &Cost<'_>, len: u64) -> u32 {
 
 /// The keys that a transaction may visit beside its largest range: some tenths of a second.
 const TXN_KEYS_MAX: u64 = 2_000_000;
-
-/// The keys whose values a transaction may order, because all members may have to read each.
-const ORDERED_KEYS_MAX: u64 = 4096;
 
 /// The bytes of the values that a transaction may keep.
 const KEPT_BYTES_MAX: u64 = 32 << 20;

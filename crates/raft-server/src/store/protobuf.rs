@@ -276,9 +276,7 @@ pub(crate) fn unanswered(error: Unanswered) -> Status {
     match error {
         Unanswered::Refused(error) => refused(&error),
         Unanswered::Unreadable(error) => unreadable(&error),
-        Unanswered::TooMuchToSort { .. } | Unanswered::TooManyKeys => {
-            Status::resource_exhausted(format!("etcdserver: {error}"))
-        }
+        Unanswered::TooManyKeys => Status::resource_exhausted(format!("etcdserver: {error}")),
     }
 }
 

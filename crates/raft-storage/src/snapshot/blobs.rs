@@ -68,6 +68,8 @@ struct Stock {
     /// even if some of their blobs were salvaged.
     unloaded: BTreeSet<u64>,
     holds: Holds,
+    /// The size of the snapshot that was last opened without its blobs.
+    opened_bytes: u64,
     /// How often a blob has become suspect.
     failures: u64,
     /// The lists of snapshots and fetches, with their last entries. Each keeps its blobs for as

@@ -37,6 +37,7 @@ impl SnapshotManager {
             drop(state);
             Ok(published)
         })?;
+        self.blobs.note_opened(group, published.manifest.data_bytes());
         Ok(Box::new(Source { has_blobs: false, ..Source::new(Arc::clone(self), published) }))
     }
 

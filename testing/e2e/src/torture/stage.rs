@@ -82,7 +82,12 @@ impl Stage {
         };
         if let Workload::Server(_) = plan.workload {
             settings.is_grown = plan.seed % 2 == 1;
-            settings.flags.push(format!("--incremental-snapshots={}", plan.seed % 4 != 2));
+            let files = match plan.seed % 8 {
+                2 | 6 => "false",
+                0 | 3 | 5 => "auto",
+                _ => "true",
+            };
+            settings.flags.push(format!("--incremental-snapshots={files}"));
             // Most reads of large values go to the files.
             settings.flags.push(format!("--value-cache-bytes={}", plan.seed % 3 * 20_000));
             settings.flags.extend(SELF_OPERATION.map(str::to_owned));

@@ -61,6 +61,7 @@ mod service;
 mod service_admin;
 mod service_backups;
 mod stop;
+mod switch_to_files;
 mod system_calls;
 #[path = "../../../../crates/raft-core/tests/support/thorough.rs"]
 mod thorough;

@@ -36,9 +36,9 @@ impl Losses {
     /// The lines for the plan.
     pub(super) fn describe(&self) -> String {
         let head = format!(
-            "warning    unreadable values that will be skipped: {}; start the member with \
-             --incremental-snapshots, which logs the affected keys; overwrite those keys and \
-             compact the history before adding members\n",
+            "warning    unreadable values that will be skipped: {}; start the member, which logs \
+             the affected keys; overwrite those keys and compact the history before adding \
+             members\n",
             self.values
         );
         self.named.iter().fold(head, |text, line| text + "           " + line + "\n")

@@ -26,9 +26,13 @@ pub(crate) struct Files {
 const SWEEP_BYTES: u64 = 256 << 20;
 
 impl Files {
-    /// Files in the directory of the snapshots of a new member, which goes on with them.
-    pub(super) fn of_member(snapshots: &Path) -> Result<Self, SnapshotError> {
-        SnapshotManager::open(snapshots).map(Self::new)
+    /// Files in the directory of the snapshots of a new member, which goes on with them. See
+    /// [`Values::only_above`] for the threshold.
+    pub(super) fn of_member(
+        snapshots: &Path,
+        threshold_bytes: Option<u64>,
+    ) -> Result<Self, SnapshotError> {
+        Ok(Self::new(SnapshotManager::open(snapshots)?, threshold_bytes))
     }
 
     /// Temporary files; `None` if memory has more room than their disk.
@@ -50,12 +54,14 @@ impl Files {
             return None;
         }
         raft_service::open_files::raise_limit();
-        SnapshotManager::open_with(Arc::new(Unnamed::default()), directory).ok().map(Self::new)
+        let manager = SnapshotManager::open_with(Arc::new(Unnamed::default()), directory).ok()?;
+        Some(Self::new(manager, None))
     }
 
-    fn new(manager: SnapshotManager) -> Self {
-        let values = Arc::new(Values::new(manager.blob_store(GroupId::ZERO, 0), 0));
-        Self { manager, values, swept_bytes: Cell::new(0) }
+    fn new(manager: SnapshotManager, threshold_bytes: Option<u64>) -> Self {
+        let values =
+            Values::new(manager.blob_store(GroupId::ZERO, 0), 0).only_above(threshold_bytes);
+        Self { manager, values: Arc::new(values), swept_bytes: Cell::new(0) }
     }
 
     /// Frees the space of compacted values from time to time, because a log may be far larger than

@@ -110,16 +110,17 @@ pub(super) async fn is_near_other_data(
     Ok(true)
 }
 
-/// Without the flag, a start loads all values, and the system may end it without a word.
+/// A member that may not use files loads all values, and the system may kill it without a word.
 fn warn_of_values_beyond_memory(config: &Config) {
     let files = fs::read_dir(config.data_dir.join("snapshots")).into_iter().flatten().flatten();
     let blobs = files.filter(|file| file.path().extension().is_some_and(|it| it == "blobs"));
     let bytes: u64 = blobs.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
     let memory = Memory::of_process().bytes().filter(|memory| bytes > memory / 2);
-    if let Some(memory) = memory.filter(|_| !config.has_incremental_snapshots) {
+    if let Some(memory) = memory.filter(|_| config.value_memory.is_none()) {
         tracing::warn!(
             "the value files ({bytes} bytes) may not fit in this process's {memory} bytes of \
-             memory; restart with --incremental-snapshots to keep the values on disk"
+             memory; to keep the values on disk, restart without --incremental-snapshots=false and \
+             --allow-downgrade"
         );
     }
 }

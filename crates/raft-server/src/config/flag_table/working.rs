@@ -227,8 +227,8 @@ pub(super) const ROWS: &[Row] = &[
         "backup-interval",
         "1h",
         "1h",
-        "Time between full backups. With --incremental-snapshots, the default is 1 hour for every \
-         2 GiB of data, with a minimum of 1 hour and a maximum of 24.",
+        "Time between full backups. With --incremental-snapshots=true, the default is 1 hour for \
+         every 2 GiB of data, with a minimum of 1 hour and a maximum of 24.",
     ),
     time(
         Group::Backups,
@@ -295,22 +295,27 @@ pub(super) const ROWS: &[Row] = &[
         "snapshot-compression",
         "none",
         "zstd",
-        "How to compress snapshots, both on disk and between members: 'none' or 'zstd'.",
+        "How to compress snapshots, both on disk and between members: 'none' or 'zstd'. Values \
+         that are kept in files aren't compressed; see --incremental-snapshots.",
     ),
-    switch(
-        Group::Raft,
-        "incremental-snapshots",
-        "Keep values larger than 1 KiB in files instead of in memory, and send a lagging member \
-         only the values it's missing. Before you downgrade to raftd 0.2, restart the member \
-         without this flag. See docs/server/sizing.md#keep-large-values-in-files.",
-    ),
+    Row {
+        default: "auto",
+        ..switch(
+            Group::Raft,
+            "incremental-snapshots",
+            "Whether to keep values larger than 1 KiB in files instead of in memory: 'true', \
+             'false', or 'auto', which switches to files once those values outgrow \
+             --value-cache-bytes. See docs/server/disks.md#incremental-snapshots.",
+        )
+    },
     works(
         Group::Raft,
         "value-cache-bytes",
         "auto",
         "536870912",
-        "Size of the in-memory cache for values that --incremental-snapshots keeps in files. \
-         'auto' uses one eighth of the memory limit.",
+        "Memory for values larger than 1 KiB. Once they outgrow it, the member keeps them in \
+         files and uses this memory as a cache. 'auto' uses 128 MiB, or one eighth of the \
+         memory limit if that is less.",
     ),
     works(
         Group::Raft,

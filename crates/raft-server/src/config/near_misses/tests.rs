@@ -67,7 +67,6 @@ fn settings() -> impl Iterator<Item = &'static Row> {
 fn companions(row: &Row) -> &'static [&'static str] {
     match row.flag.name {
         "backup-url" => &[],
-        "value-cache-bytes" => &["--incremental-snapshots"],
         "log-rotation-config-json" => &["--enable-log-rotation", "--log-outputs=/l"],
         _ if row.group == Group::Backups => &["--backup-url=/b"],
         _ => &[],

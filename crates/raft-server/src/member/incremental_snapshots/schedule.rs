@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::config::ValuePlacement::{self, Automatic, Files, Memory};
+
 /// An early snapshot may be whole, or fail, so the next one waits this long.
 const PAUSE: Duration = Duration::from_mins(1);
 
@@ -16,7 +18,8 @@ const NONE_LEFT: &str = "no incremental snapshot is left in the data directory";
 /// The state of a member at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Seen {
-    pub(super) has_flag: bool,
+    /// `Files` once the member has switched, with or without the flag.
+    pub(super) placement: ValuePlacement,
     /// The format that was chosen last.
     pub(super) is_incremental: bool,
     pub(super) is_catching_up: bool,
@@ -43,7 +46,8 @@ impl Seen {
     /// Whether the next snapshot is incremental. `can_all_read` is unknown at a start, and while a
     /// member is down. The format then stays as it is.
     pub(super) fn chooses_blobs(self, can_all_read: Option<bool>) -> bool {
-        self.has_flag && can_all_read.unwrap_or(self.is_incremental || self.named_bytes > 0)
+        self.placement != Memory
+            && can_all_read.unwrap_or(self.is_incremental || self.named_bytes > 0)
     }
 
     /// Whether a snapshot can replace the last one. Without a new entry, those from before may do:
@@ -75,9 +79,9 @@ impl Schedule {
     /// The lines for the log.
     pub(super) fn news(&mut self, seen: Seen) -> Vec<&'static str> {
         let format = if seen.is_incremental { INCREMENTAL } else { WHOLE };
-        let is_new = seen.has_flag && self.logged.replace(format) != Some(format);
+        let is_new = seen.placement == Files && self.logged.replace(format) != Some(format);
         let has_had_files = std::mem::replace(&mut self.has_had_files, seen.file_bytes > 0);
-        let are_gone = has_had_files && !self.has_had_files && !seen.has_flag;
+        let are_gone = has_had_files && !self.has_had_files && seen.placement == Memory;
         is_new.then_some(format).into_iter().chain(are_gone.then_some(NONE_LEFT)).collect()
     }
 
@@ -89,7 +93,11 @@ impl Schedule {
         }
         let before = seen.named_bytes.max(self.newest.1);
         let freed = before.saturating_sub(seen.store_bytes);
-        let is_worth_it = if seen.is_incremental {
+        let is_worth_it = if seen.placement == Automatic {
+            // Any files belong to a snapshot that is about to be loaded, or the next sweep removes
+            // them.
+            false
+        } else if seen.is_incremental {
             // Each start would copy the values of a whole snapshot into files again.
             let is_whole = seen.covered > 0 && seen.named_bytes == 0;
             // A snapshot right after a compaction comes before the store has let go of its values.
@@ -97,7 +105,7 @@ impl Schedule {
             freed.min(seen.named_bytes) >= FREED_BYTES_MIN && freed >= before / 4
                 || garbage >= FREED_BYTES_MIN.max(seen.store_bytes / 2)
                 || is_whole && seen.stored_bytes >= FREED_BYTES_MIN
-        } else if seen.has_flag {
+        } else if seen.placement == Files {
             // The store needs its files, whatever the format.
             seen.named_bytes > 0
         } else {
@@ -127,7 +135,7 @@ mod tests {
     /// A member with an incremental snapshot. Sizes are in MiB.
     fn seen(store: u64, named: u64) -> Seen {
         let (store_bytes, named_bytes) = (store << 20, named << 20);
-        let flags = Seen { has_flag: true, is_incremental: true, covered: 5, ..Seen::default() };
+        let flags = Seen { placement: Files, is_incremental: true, covered: 5, ..Seen::default() };
         Seen { store_bytes, named_bytes, file_bytes: named_bytes, ..flags }
     }
 
@@ -141,7 +149,7 @@ mod tests {
             let with = Seen { is_incremental, ..seen(0, named) };
             let answers = [Some(true), Some(false), None];
             assert_eq!(answers.map(|it| with.chooses_blobs(it)), [true, false, was]);
-            let without = Seen { has_flag: false, ..with };
+            let without = Seen { placement: Memory, ..with };
             assert_eq!(answers.map(|it| without.chooses_blobs(it)), [false; 3]);
         }
     }
@@ -172,7 +180,16 @@ mod tests {
             [true, false, false, true]
         );
         assert!(!is_due(Seen { covered: 0, ..stored(0) }));
-        assert!(is_due(Seen { has_flag: false, ..whole(0) }));
+        assert!(is_due(Seen { placement: Memory, ..whole(0) }));
+    }
+
+    #[test]
+    fn a_member_that_has_not_switched_follows_a_fetched_snapshot_and_does_not_replace_it() {
+        let small = |named| Seen { placement: Automatic, is_incremental: false, ..seen(0, named) };
+        assert_eq!([small(0), small(99)].map(|seen| seen.chooses_blobs(None)), [false, true]);
+        assert_eq!([small(0), small(99)].map(is_due), [false; 2]);
+        assert!(Schedule::default().news(small(0)).is_empty());
+        assert!(is_due(Seen { damaged: 1, ..small(0) }));
     }
 
     #[test]
@@ -216,7 +233,7 @@ mod tests {
     fn each_change_of_the_format_and_the_end_of_the_files_is_logged_once() {
         let mut schedule = Schedule::default();
         let whole = |named| Seen { is_incremental: false, ..seen(0, named) };
-        let plain = |named| Seen { has_flag: false, ..whole(named) };
+        let plain = |named| Seen { placement: Memory, ..whole(named) };
         let steps = [whole(0), whole(0), seen(0, 1), seen(0, 0), whole(1), plain(1), plain(0)];
         let lines = steps.map(|it| schedule.news(it).concat());
         assert_eq!(lines, [WHOLE, "", INCREMENTAL, "", WHOLE, "", NONE_LEFT]);

@@ -27,6 +27,11 @@ impl Stock {
 }
 
 impl Blobs {
+    /// Sets the result of [`BlobStore::opened_snapshot_bytes`].
+    pub(in crate::snapshot) fn note_opened(&self, group: GroupId, bytes: u64) {
+        self.with(group, |stock| stock.opened_bytes = bytes);
+    }
+
     /// Whether a state machine keeps its blobs here.
     pub(in crate::snapshot) fn is_held(&self, group: GroupId) -> bool {
         self.groups().get(&group).is_some_and(|stock| stock.holds.newest().0 > 0)
@@ -130,6 +135,14 @@ impl BlobStore for Store {
 
     fn scrub(&self, bytes: u64) -> (u64, Option<SnapshotError>) {
         self.blobs.scrub(self.group, self.start, bytes)
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.blobs.disk.free_bytes(&self.blobs.directory).ok()
+    }
+
+    fn opened_snapshot_bytes(&self) -> u64 {
+        self.blobs.with(self.group, |stock| stock.opened_bytes)
     }
 
     fn failures(&self) -> u64 {

@@ -9,10 +9,12 @@ use raft_tests::{eventually, http};
 use super::{PROGRESS, Run, Version, set_version};
 
 const FLAG: &str = "--incremental-snapshots";
+const OFF: &str = "--incremental-snapshots=false";
 
 /// Since 0.3, both versions have the flag, so each must read the files and snapshots of the other.
 pub(super) async fn in_both_versions(old: &Path, new: &Path) -> Result<(), Status> {
     let mut run = Run::with_values(old, 1500).await?;
+    run.switch_and_go_back(old, new).await?;
     let (old, new): (Version<'_>, Version<'_>) = ((old, &[FLAG]), (new, &[FLAG]));
     for member in 0..3 {
         run.kill_and_start(member, old).await;
@@ -37,7 +39,7 @@ pub(super) async fn in_both_versions(old: &Path, new: &Path) -> Result<(), Statu
 /// Version 0.2 lacks the flag, so it is switched on during the upgrade and off before going back.
 pub(super) async fn from_0_2(old: &Path, new: &Path) -> Result<(), Status> {
     let mut run = Run::with_values(old, 1500).await?;
-    let (old, off): (Version<'_>, Version<'_>) = ((old, &[]), (new, &[]));
+    let (old, off): (Version<'_>, Version<'_>) = ((old, &[]), (new, &[OFF]));
     let on: Version<'_> = (new, &[FLAG]);
     for member in 0..2 {
         run.kill_and_start(member, on).await;
@@ -75,6 +77,20 @@ pub(super) async fn from_0_2(old: &Path, new: &Path) -> Result<(), Status> {
 }
 
 impl Run {
+    /// A member that has switched to files by itself works with old members that have no flag, and
+    /// can go back to being one of them.
+    async fn switch_and_go_back(&mut self, old: &Path, new: &Path) -> Result<(), Status> {
+        self.kill_and_start(0, (new, &["--value-cache-bytes=0"])).await;
+        eventually("the member has switched", || async {
+            self.cluster.client(0).defragment(DefragmentRequest {}).await?;
+            if self.is_incremental(0).await { Ok(()) } else { Err(Status::not_found("not yet")) }
+        })
+        .await;
+        self.check("one member has switched to files").await?;
+        self.kill_and_start(0, (old, &[])).await;
+        self.check("that member is back without a flag").await
+    }
+
     async fn kill_and_start(&mut self, member: usize, version: Version<'_>) {
         self.cluster.kill(member).await;
         self.load.progress(PROGRESS).await;

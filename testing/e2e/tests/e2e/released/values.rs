@@ -93,7 +93,7 @@ async fn assert_equal(cluster: &Cluster, member: usize, expected: &Value) {
     }
 }
 
-/// Each member opens its directory once with the flag and once without it.
+/// Each member opens its directory once with values in files and once with them in memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_values_in_files_open_whole() {
     for with_flag in [&[0, 2][..], &[1]] {
@@ -104,6 +104,8 @@ async fn directories_with_values_in_files_open_whole() {
         for member in 0..cluster.len() {
             if with_flag.contains(&member) {
                 cluster.set_flags(member, &in_files());
+            } else {
+                cluster.set_flags(member, &["--incremental-snapshots=false".to_owned()]);
             }
             let from = dir.path().join("cluster").join(cluster.name(member));
             fs::rename(from, cluster.data_dir(member)).unwrap();
