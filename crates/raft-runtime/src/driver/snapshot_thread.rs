@@ -57,8 +57,18 @@ type Caller = oneshot::Sender<Result<(), SnapshotError>>;
 
 /// A purge that has not ended, for example because an older snapshot is being read.
 struct Purge {
+    began: Time,
     next_attempt: Time,
     callers: Vec<Caller>,
+}
+
+impl Purge {
+    /// Most readers end within milliseconds, and a caller may wait for only a few seconds. But each
+    /// attempt visits every blob, so the pause grows with the time that the purge has taken.
+    fn schedule_attempt(&mut self, now: Time) {
+        let pause = now.since(self.began).clamp(PURGE_PAUSE_MIN, PURGE_PAUSE_MAX);
+        self.next_attempt = now.after(pause);
+    }
 }
 
 /// The group that a job is for, and its queue, which gets the result.
@@ -111,7 +121,9 @@ pub(crate) struct Snapshots {
 
 const IDLE: Duration = Duration::from_hours(1);
 
-const PURGE_INTERVAL: Duration = Duration::from_secs(5);
+/// The limits of the pause between two attempts to end a purge.
+const PURGE_PAUSE_MIN: Duration = Duration::from_millis(100);
+const PURGE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Maximum number of concurrent fetches. A node that lacks the snapshots of thousands of groups
 /// fetches a few at a time, which leaves capacity for the messages of the other groups.
@@ -195,7 +207,7 @@ impl Worker {
                 self.log_damage(&mut damaged);
             }
             for (group, purge) in purges.iter_mut().filter(|(_, it)| it.next_attempt <= now) {
-                purge.next_attempt = now.after(PURGE_INTERVAL);
+                purge.schedule_attempt(now);
                 self.jobs.submit(Job::RemoveOld(*group));
             }
             let attempts = purges.values().map(|purge| &purge.next_attempt);
@@ -226,7 +238,7 @@ impl Worker {
                         self.manager.purge_blobs(group);
                         let mut callers = purges.remove(&group).map_or(Vec::new(), |it| it.callers);
                         callers.push(caller);
-                        purges.insert(group, Purge { next_attempt: now, callers });
+                        purges.insert(group, Purge { began: now, next_attempt: now, callers });
                     }
                     Job::RemoveGroup(group, answer) => {
                         purges.remove(&group);
@@ -447,5 +459,20 @@ impl ChunkSink for Sink {
             }
         };
         to.inputs.push(Input::Fetched(Box::new(fetched)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_purge_is_retried_quickly_at_first_and_rarely_later() {
+        let mut purge = Purge { began: Time::ZERO, next_attempt: Time::ZERO, callers: Vec::new() };
+        let attempts = [(); 9].map(|()| {
+            purge.schedule_attempt(purge.next_attempt);
+            purge.next_attempt.since(Time::ZERO).as_millis()
+        });
+        assert_eq!(attempts, [100, 200, 400, 800, 1600, 3200, 6400, 11_400, 16_400]);
     }
 }

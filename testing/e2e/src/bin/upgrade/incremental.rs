@@ -43,7 +43,9 @@ pub(super) async fn from_0_2(old: &Path, new: &Path) -> Result<(), Status> {
     let on: Version<'_> = (new, &[FLAG]);
     for member in 0..2 {
         run.kill_and_start(member, on).await;
-        run.cluster.client(member).defragment(DefragmentRequest {}).await?;
+        // The call fails if the leader changes meanwhile.
+        let client = run.cluster.client(member);
+        eventually("defrag succeeds", || client.defragment(DefragmentRequest {})).await;
     }
     run.lose_disk("two members have the flag, and the old one loses its disk", 2).await?;
     for member in 0..2 {
