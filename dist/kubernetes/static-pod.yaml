@@ -1,6 +1,6 @@
 # This manifest replaces /etc/kubernetes/manifests/etcd.yaml when you migrate a control plane from
-# etcd. It uses the same flags and probes as kubeadm 1.35. Before you use it, change the image, the
-# node name (control-plane-1), and the IP address (10.0.0.1).
+# etcd. It's based on the manifest of kubeadm 1.35. Before you use it, change the image, the node
+# name (control-plane-1), and the IP address (10.0.0.1).
 #
 # For a new cluster, use the patch in the `kubeadm` directory instead. See
 # docs/server/installers.md#kubeadm.
@@ -73,7 +73,8 @@ spec:
       failureThreshold: 24
       httpGet:
         host: 127.0.0.1
-        path: /readyz
+        # Unlike kubeadm's probe, this one doesn't keep restarting a member that has lost a value.
+        path: /readyz?exclude=data_corruption
         port: probe-port
         scheme: HTTP
       initialDelaySeconds: 10

@@ -11,3 +11,7 @@ spec:
   containers:
     - name: etcd
       image: raftd:0.4.0
+      startupProbe:
+        httpGet:
+          # A member that has lost a value still serves all other keys, so don't keep restarting it.
+          path: /readyz?exclude=data_corruption

@@ -176,8 +176,8 @@ impl SnapshotManager {
         unreadable.into_values().next().map_or(Ok(()), Err)
     }
 
-    /// The blobs that the log's snapshot names and that have no intact copy. The log doesn't have
-    /// their bytes either, so a new snapshot without them loses nothing more.
+    /// The blobs that the log's snapshot names and that have no intact copy. A new snapshot without
+    /// them loses nothing more, unless a later entry happens to contain the same bytes.
     fn lost_already(&self, group: GroupId) -> BTreeSet<BlobId> {
         let named = self.named_list(group);
         named.iter().flat_map(|list| list.ids()).filter(|id| !self.blobs.has(group, *id)).collect()

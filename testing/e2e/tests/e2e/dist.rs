@@ -27,6 +27,19 @@ fn a_member_starts_with_the_flags_of_the_static_pod() {
     assert_eq!(config.listen_metrics_urls[0].authority(), "127.0.0.1:2381");
 }
 
+/// Kubernetes restarts a container whose startup probe fails, which doesn't bring a value back.
+#[test]
+fn the_startup_probe_of_a_static_pod_ignores_lost_values() {
+    for manifest in [
+        include_str!("../../../../dist/kubernetes/static-pod.yaml"),
+        include_str!("../../../../dist/kubernetes/kubeadm/etcd+strategic.yaml"),
+    ] {
+        let (_, probe) = manifest.split_once("startupProbe:").unwrap();
+        let path = probe.lines().find_map(|line| line.trim().strip_prefix("path: "));
+        assert_eq!(path, Some("/readyz?exclude=data_corruption"));
+    }
+}
+
 fn stateful_set_flags() -> Vec<String> {
     flags(include_str!("../../../../dist/kubernetes/statefulset.yaml"))
 }
