@@ -6,6 +6,7 @@ use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_api::etcdserverpb::watch_request::RequestUnion;
+use raft_api::tonic::Code;
 use raft_tests::{Client, Cluster, Settings, VolatileDisk, eventually};
 
 use crate::incremental_snapshots::metric;
@@ -15,10 +16,21 @@ use crate::users::lock;
 /// Three members, each on a disk of its own, if this machine can mount them. The cluster comes
 /// last in a `let`, so it is dropped before its disks.
 async fn start() -> Option<(Vec<VolatileDisk>, Cluster)> {
-    let disks: Vec<_> = (0..3).map(|_| VolatileDisk::mount()).collect::<Option<_>>()?;
+    start_with(3, &[]).await
+}
+
+/// Like `start`, but with more flags, and with disks for members that join later.
+async fn start_with(disks: usize, flags: &[&str]) -> Option<(Vec<VolatileDisk>, Cluster)> {
+    let disks: Vec<_> = (0..disks).map(|_| VolatileDisk::mount()).collect::<Option<_>>()?;
     let paths = disks.iter().map(|disk| disk.path().to_owned()).collect();
-    let flags = vec!["--bcrypt-cost=4".to_owned()];
+    let flags = flags.iter().chain(&["--bcrypt-cost=4"]).map(ToString::to_string).collect();
     let cluster = Cluster::start(Settings { disks: paths, flags, ..Settings::default() }).await;
+    // A member serves before its disk has the first entries. If the disk hung that early, the
+    // member would count as one that has never caught up.
+    for member in 0..3 {
+        let marker = cluster.data_dir(member).join("CAUGHT_UP");
+        eventually("the member has caught up", || async { marker.metadata() }).await;
+    }
     Some((disks, cluster))
 }
 
@@ -247,20 +259,39 @@ async fn a_follower_whose_disk_hangs_stops_answering_under_its_old_users() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_whose_disk_hangs_answers_renewals() {
-    let Some((disks, cluster)) = start().await else { return };
-    let slow = (cluster.leader().await + 1) % 3;
+async fn a_follower_whose_disk_hangs_answers_renewals_until_it_sends_its_clients_on() {
+    let Some((disks, cluster)) = start_with(3, &["--snapshot-count=50"]).await else { return };
+    let leader = cluster.leader().await;
+    let slow = (leader + 1) % 3;
     let root = lock(&cluster.client(slow)).await;
+    let writer = cluster.client(leader).as_user("root", "top").await.unwrap();
     root.lease_grant(pb::LeaseGrantRequest { id: 7, ttl: 600 }).await.unwrap();
+    let from = cluster.log(slow).len();
     disks[slow].hold_syncs();
     let renewed = (root.keep_alive(7).await, root.keep_alive(8).await);
+
+    // The follower stops applying entries at its next snapshot, which has to wait for the disk.
+    for _ in 0..60 {
+        eventually("a write", || writer.write("k", "v")).await;
+    }
+    let late = root.keep_alive(7).await.map_err(|status| EtcdError::from_status(&status));
+    cluster.log(slow).wait_for(from, "is sending its clients to other members").await;
+    let written = root.write("k", "w").await;
     disks[slow].release_syncs();
     assert_eq!((renewed.0.unwrap(), renewed.1.unwrap()), (600, 0), "only lease 7 exists");
+    // On a slow machine, the follower may be isolated already. It must not let the call time out.
+    assert!(matches!(late, Ok(600) | Err(Some(EtcdError::NoLeader))), "{late:?}");
+    assert_eq!(written.unwrap_err().code(), Code::Unavailable);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_member_counts_on_a_voter_whose_disk_hangs() {
-    let Some((disks, cluster)) = start().await else { return };
+async fn no_member_counts_on_a_member_whose_disk_hangs() {
+    let Some((disks, mut cluster)) = start_with(4, &[]).await else { return };
+    let (learner, client) = (cluster.add_place(), cluster.client(0));
+    let url = cluster.peer_url(learner);
+    eventually("the learner is added", || client.add_member(&url, true)).await;
+    cluster.set_flags(learner, &["--initial-cluster-state=existing".to_owned()]);
+    cluster.launch(learner);
     let leader = cluster.leader().await;
     let all_tolerate = async |failures: u32| {
         for member in 0..3 {
@@ -273,19 +304,26 @@ async fn no_member_counts_on_a_voter_whose_disk_hangs() {
             .await;
         }
     };
-    let is_ready = async |status| {
-        eventually("the member's readiness follows its disk", || async {
-            let address = cluster.ports().client((leader + 1) % 3);
-            let response = raft_tests::http(address, "GET", "/readyz").await;
-            response.ok().filter(|response| response.status == status).ok_or("not yet")
-        })
-        .await;
+    let follower = (leader + 1) % 3;
+    // The leader reports only on voters, so the learner has to notice by itself.
+    let checks = [(follower, "/readyz"), (learner, "/readyz?exclude=non_learner")];
+    let checks_return = async |status| {
+        for (member, path) in checks {
+            eventually("the member's readiness follows its disk", || async {
+                let response = raft_tests::http(cluster.ports().client(member), "GET", path).await;
+                response.ok().filter(|response| response.status == status).ok_or("not yet")
+            })
+            .await;
+        }
     };
-    disks[(leader + 1) % 3].hold_syncs();
+    checks_return(200).await;
+    disks[follower].hold_syncs();
+    disks[learner].hold_syncs();
     cluster.client(leader).write("k", "v").await.unwrap();
     all_tolerate(0).await;
-    is_ready(503).await;
-    disks[(leader + 1) % 3].release_syncs();
+    checks_return(503).await;
+    disks[follower].release_syncs();
+    disks[learner].release_syncs();
     all_tolerate(1).await;
-    is_ready(200).await;
+    checks_return(200).await;
 }
