@@ -3,6 +3,8 @@
 //! Tests start in the order of their names. In CI this one takes the longest, so its file has a
 //! name that sorts early.
 
+mod service;
+
 use std::fs;
 use std::path::Path;
 use std::process::Output;
