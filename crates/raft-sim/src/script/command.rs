@@ -11,7 +11,8 @@
 //!                           timeouts are equal; apply=committed: nodes apply entries without
 //!                           waiting for their own disks; heal=500: the leader readmits a disk
 //!                           after this many milliseconds, and exchanges a voter after twice as
-//!                           many; voters=3: further members are spares
+//!                           many; voters=3: further members are spares; bootstrap-delay=300:
+//!                           an empty node waits this many milliseconds before it founds
 //! given n1 term=6 vote=n2 [1@1 2@4]
 //!                           gives a node a disk of an earlier life, and starts it anew
 //! campaign n1               asks for an election without waiting

@@ -19,6 +19,7 @@ pub(crate) struct Settings {
     /// Whether memberships record which disks their voters have.
     pub(crate) records_disks: bool,
     pub(crate) apply_when: ApplyWhen,
+    bootstrap_delay: Option<Duration>,
 }
 
 impl Settings {
@@ -49,6 +50,7 @@ impl Settings {
             parameters: Parameters { swarm, founding: None, ..mildest },
             records_disks: false,
             apply_when: ApplyWhen::Durable,
+            bootstrap_delay: None,
         };
         let mut joining = 0;
         for (name, value) in words {
@@ -70,6 +72,7 @@ impl Settings {
     pub(crate) fn config(&self, node: NodeId, joins: bool, boot: u64) -> RaftConfig {
         let mut config = self.parameters.config(node.get(), joins, node.get() * 1_000 + boot);
         config.healing = self.parameters.healing;
+        config.bootstrap_delay = self.bootstrap_delay;
         let config = match self.parameters.founding {
             Some(founding) => config.with_founding(founding),
             None => config,
@@ -99,6 +102,9 @@ impl Settings {
             ("founding", "off") => self.parameters.founding = None,
             ("founding", "majority") => self.set_founding(Founding::Majority),
             ("founding", "unanimous") => self.set_founding(Founding::Unanimous),
+            ("bootstrap-delay", millis) => {
+                self.bootstrap_delay = Some(Duration::from_millis(notation::number(millis)?));
+            }
             ("heal", millis) => {
                 let time = Duration::from_millis(notation::number(millis)?);
                 let healing = Healing::default().with_readmission(time, time);
