@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raft_runtime::database::{Database, DatabaseStateMachine};
 use raft_runtime::{
-    Bytes, Consistency, FatalError, FileStorage, Loopback, NodeId, Raft, RaftConfig,
+    Bytes, Consistency, FatalError, FileStorage, Loopback, NodeId, Raft, RaftConfig, SnapshotError,
     SnapshotSource, bootstrap,
 };
 use tokio::runtime::Handle;
@@ -40,6 +40,27 @@ impl Connection {
         let wait = async { tokio::time::timeout(Duration::from_mins(1), response).await };
         Handle::current().block_on(wait).unwrap().unwrap();
         self.calls.lock().unwrap().insert(method);
+    }
+}
+
+/// An export that keeps its connection until it's dropped.
+struct Rows {
+    connection: Connection,
+    next: Option<Bytes>,
+}
+
+impl SnapshotSource for Rows {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
+        Ok(self.next.take())
+    }
+}
+
+impl Drop for Rows {
+    fn drop(&mut self) {
+        // A pooled connection spawns a task here, which would panic without a runtime.
+        if Handle::try_current().is_err() {
+            self.connection.calls.lock().unwrap().insert("drop without a runtime");
+        }
     }
 }
 
@@ -86,7 +107,7 @@ impl Database for Sum {
     }
     fn export((connection, sum): Self::View) -> Result<Box<dyn SnapshotSource>, FatalError> {
         connection.call("export");
-        Ok(Box::new(Some(Bytes::from(sum.to_string()))))
+        Ok(Box::new(Rows { connection, next: Some(Bytes::from(sum.to_string())) }))
     }
     fn import(&mut self, from: &mut dyn SnapshotSource) -> Result<(), FatalError> {
         self.connection.call("import");
@@ -126,5 +147,7 @@ async fn every_method_can_wait_for_an_async_driver() {
 
     let expected =
         ["open", "records", "apply", "commit", "view", "read", "export", "import", "fingerprint"];
-    assert!(calls.lock().unwrap().is_superset(&expected.into()), "{calls:?}");
+    let calls = calls.lock().unwrap().clone();
+    assert!(calls.is_superset(&expected.into()), "{calls:?}");
+    assert!(!calls.contains("drop without a runtime"));
 }

@@ -51,8 +51,15 @@ pub(super) fn allow_blocking<T: Send>(work: impl FnOnce() -> T + Send) -> Result
     })
 }
 
+/// Drops a value that may hold a connection. A driver may spawn a task at that point, for example
+/// to return the connection to its pool, and that panics on a thread without a runtime.
+pub(super) fn drop_in_runtime<T>(value: T) {
+    let _entered = Handle::try_current().is_err().then(enter_runtime);
+    drop(value);
+}
+
 /// Makes `Handle::current` and `tokio::spawn` work on this thread while the guard exists.
-pub(super) fn enter_runtime() -> Result<EnterGuard<'static>, FatalError> {
+fn enter_runtime() -> Result<EnterGuard<'static>, FatalError> {
     Ok(RUNTIME.as_ref().map_err(no_thread)?.enter())
 }
 

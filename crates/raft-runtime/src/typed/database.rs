@@ -13,12 +13,11 @@ use raft_core::{
 use raft_storage::Applier;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::runtime::Handle;
 
 use crate::error::WriteError;
 use crate::host::deletion::OwnData;
 use crate::lock::Mutex;
-use crate::typed::blocking::{allow_blocking, enter_runtime};
+use crate::typed::blocking::{allow_blocking, drop_in_runtime};
 use crate::typed::encoding::{Encoding, Format, warn_of_no_fingerprint};
 
 /// Replicated data that you keep in a database, such as SQLite, and the commands that change it.
@@ -139,10 +138,8 @@ pub(super) struct Slot<D> {
 
 impl<D> Drop for Slot<D> {
     fn drop(&mut self) {
-        // The connections of an async driver may spawn tasks when they're dropped.
         if let Some(database) = self.database.lock().take() {
-            let _entered = Handle::try_current().is_err().then(enter_runtime);
-            drop(database);
+            drop_in_runtime(database);
         }
     }
 }
@@ -322,6 +319,13 @@ impl<D: Database> Export<D> {
             self.source = D::export(view).map_err(|it| SnapshotError::Malformed(refusal(it)))?;
         }
         Ok(&mut *self.source)
+    }
+}
+
+impl<D: Database> Drop for Export<D> {
+    fn drop(&mut self) {
+        let source = std::mem::replace(&mut self.source, Box::new(None::<Bytes>));
+        drop_in_runtime((self.view.take(), source));
     }
 }
 
