@@ -50,14 +50,21 @@ const ROUND_BYTES_MAX: usize = 512 << 10;
 /// The state of the check for one group.
 #[derive(Debug, Default)]
 pub(crate) struct UpgradeGuard {
-    /// Until this time, commands need no check, unless the members change or one of them connects.
-    clear_until: Mutex<Option<Instant>>,
+    clearance: Mutex<Clearance>,
     /// The commands that wait for a round. Their callers own them.
     waiting: Mutex<Vec<Weak<Candidate>>>,
     /// This lock is held during a round.
     rounds: tokio::sync::Mutex<Rounds>,
     /// The connected older members that have no support for the check, as of the last round.
     pub(crate) unchecked_members: Mutex<BTreeSet<NodeId>>,
+}
+
+/// The permission to skip the check. It's revoked when the members change or one of them connects.
+#[derive(Debug, Default)]
+struct Clearance {
+    until: Option<Instant>,
+    /// A round that overlaps with a revocation may have missed a member, so it grants nothing.
+    revocations: u64,
 }
 
 /// A command that wants to be proposed.
@@ -135,7 +142,7 @@ impl Running {
     pub(crate) fn may_have_older_members(&self) -> bool {
         self.application_version > 0
             && self.check_command.is_some()
-            && self.upgrade.clear_until.lock().is_none_or(|until| until <= Instant::now())
+            && self.upgrade.clearance.lock().until.is_none_or(|until| until <= Instant::now())
     }
 
     /// Waits until it's known whether the older members can read all of these commands. The caller
@@ -168,6 +175,7 @@ impl Running {
         if let Some(next_at) = rounds.next_at.filter(|next_at| *next_at > Instant::now()) {
             sleep_until(next_at).await;
         }
+        let revocations = self.upgrade.clearance.lock().revocations;
         let batch = self.upgrade.batch_with(own);
         let membership = self.shared.status.borrow().membership.clone();
         let mut others = self.other_members(rounds, &membership);
@@ -192,7 +200,7 @@ impl Running {
         }
         self.note_unchecked(&others);
         if coverage.judges.is_empty() {
-            *self.upgrade.clear_until.lock() = Some(now + CLEARANCE_TIME);
+            self.upgrade.grant_clearance(now + CLEARANCE_TIME, revocations);
         }
         for candidate in &batch {
             candidate.verdict.get_or_init(|| Verdict::Readable);
@@ -330,7 +338,16 @@ impl Running {
 impl UpgradeGuard {
     /// Makes the next command look for older members again.
     pub(crate) fn revoke_clearance(&self) {
-        *self.clear_until.lock() = None;
+        let mut clearance = self.clearance.lock();
+        *clearance = Clearance { until: None, revocations: clearance.revocations + 1 };
+    }
+
+    /// Lets commands skip the check. `revocations` is the count from the start of the round.
+    fn grant_clearance(&self, until: Instant, revocations: u64) {
+        let mut clearance = self.clearance.lock();
+        if clearance.revocations == revocations {
+            clearance.until = Some(until);
+        }
     }
 
     /// Returns the commands for a round. The caller's own command comes first, so that one command
@@ -397,6 +414,16 @@ mod tests {
         assert!(suffices([member(2, Some(2)), member(3, Some(2))], &[2]));
         assert!(suffices([member(2, Some(3)), member(3, Some(4))], &[]));
         assert!(!suffices([member(2, Some(3)), member(3, None)], &[]));
+    }
+
+    #[test]
+    fn a_round_grants_no_clearance_if_a_member_has_connected_in_the_meantime() {
+        let (guard, until) = (UpgradeGuard::default(), Instant::now());
+        guard.revoke_clearance();
+        guard.grant_clearance(until, 0);
+        assert_eq!(guard.clearance.lock().until, None);
+        guard.grant_clearance(until, 1);
+        assert_eq!(guard.clearance.lock().until, Some(until));
     }
 
     #[test]
