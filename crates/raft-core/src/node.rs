@@ -179,6 +179,12 @@ impl RaftNode {
         self.state.server.host.is_overloaded = is_overloaded;
     }
 
+    /// Whether this node has no log yet and is waiting for the end of its
+    /// [bootstrap delay](RaftConfig::with_bootstrap_delay).
+    pub fn is_in_bootstrap_delay(&self) -> bool {
+        self.state.server.now < self.state.server.earliest_founding()
+    }
+
     /// Allows a node that uses [`Founding::OnRequest`] or [`Founding::MajorityOnRequest`] to
     /// bootstrap its group.
     pub fn allow_founding(&mut self) {

@@ -44,6 +44,17 @@ async fn a_new_node_gives_peers_time_to_reconnect_before_it_bootstraps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_default_delay_does_not_use_up_the_timeout_of_a_request() {
+    let (transport, started_at) = (TcpTransport::new(TcpConfig::default()), Instant::now());
+    let delay = transport.reconnect_time();
+    let node = builder(alone(1), transport).start().unwrap();
+    // A busy machine may need longer than this to elect a leader, so any result is legal.
+    drop(node.with_timeout(Duration::from_millis(100)).propose("key\0value").await);
+    assert!(started_at.elapsed() >= delay);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_member_of_a_grown_group_rejoins_after_losing_its_disk() {
     let network = Loopback::network();
     let first = builder(alone(1), network.join()).start().unwrap();

@@ -30,6 +30,8 @@ pub(crate) struct Running {
     /// Set when the node has stopped.
     pub(crate) ended: watch::Receiver<Option<End>>,
     pub(crate) timeouts: Timeouts,
+    /// The time limit of an earlier request counts from here, where the bootstrap delay ends.
+    pub(crate) timeouts_start_at: Option<tokio::time::Instant>,
     pub(crate) copies: Arc<Copies>,
     pub(crate) knowledge: Arc<Knowledge>,
     pub(crate) types: Option<&'static Types>,

@@ -377,7 +377,8 @@ impl Raft {
     /// The deadline of a request made at `requested_at`. A limit beyond the range of the clock,
     /// such as [`Duration::MAX`], means no limit.
     pub(crate) fn deadline_from(&self, requested_at: Instant) -> Instant {
-        requested_at.checked_add(self.operation_timeout).unwrap_or(requested_at + NO_LIMIT)
+        let start = self.node.timeouts_start_at.map_or(requested_at, |at| at.max(requested_at));
+        start.checked_add(self.operation_timeout).unwrap_or(requested_at + NO_LIMIT)
     }
 
     /// Returns a watch channel that holds the node's status.

@@ -10,6 +10,7 @@ use raft_core::{Founding, GroupId, RaftConfig, SessionLimits, StateMachine};
 use raft_net::{InboxLimits, TcpConfig, TcpTransport, Transport};
 use raft_storage::{Applier, Observer, SnapshotCompression, Storage};
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 use crate::driver::executor::Executor;
 use crate::driver::group_loop::GroupLoop;
@@ -83,6 +84,8 @@ pub struct Builder {
 pub(crate) struct GroupSettings {
     pub(crate) config: RaftConfig,
     pub(crate) operation_timeout: Duration,
+    /// The end of the default bootstrap delay, if the node has to wait for it.
+    pub(crate) timeouts_start_at: Option<Instant>,
     pub(crate) admission_bytes_max: u64,
     /// The limit of pending proposals that all groups of a node share; `None` with a single group.
     pub(crate) node_admission: Option<Arc<Admission>>,
@@ -103,6 +106,7 @@ impl Builder {
         config.founding.get_or_insert(Founding::Majority);
         let settings = GroupSettings {
             operation_timeout: Duration::from_secs(5) + 2 * config.election_timeout_max,
+            timeouts_start_at: None,
             config,
             admission_bytes_max: 128 << 20,
             node_admission: None,
@@ -165,7 +169,8 @@ impl Builder {
     /// Sets how long proposals, reads, and other requests wait before they fail.
     ///
     /// The default is 5 seconds plus twice `election_timeout_max`, which lets a request outlast an
-    /// election. To wait without a limit, pass [`Duration::MAX`].
+    /// election. To wait without a limit, pass [`Duration::MAX`]. At a node's first start, the
+    /// default [bootstrap delay](RaftConfig::with_bootstrap_delay) doesn't count toward the limit.
     pub fn operation_timeout(mut self, timeout: Duration) -> Self {
         self.settings.operation_timeout = timeout.min(crate::handle::raft::NO_LIMIT);
         self
@@ -268,11 +273,17 @@ impl Builder {
         }
         let mut settings = self.settings.clone();
         let (opened, transport) = self.open(&mut *storage)?;
-        settings.config.bootstrap_delay.get_or_insert_with(|| transport.reconnect_time());
+        let default_delay =
+            settings.config.bootstrap_delay.is_none().then(|| transport.reconnect_time());
+        settings.config.bootstrap_delay = settings.config.bootstrap_delay.or(default_delay);
         settings.has_round_trips =
             settings.config.leader_placement && transport.measure_round_trips();
         let log = read_log(&mut *storage, GroupId::ZERO, settings.types)?;
         let recovered = recover(&opened, log, state, &settings.config)?;
+        // An application that hasn't chosen the delay hasn't allowed for it in its timeouts either.
+        settings.timeouts_start_at = default_delay
+            .filter(|_| recovered.node.is_in_bootstrap_delay())
+            .and_then(|delay| Instant::now().checked_add(delay));
 
         let registry = Arc::new(Registry::default());
         let group = new_queue(GroupId::ZERO, &registry);

@@ -227,6 +227,7 @@ impl Resources {
             }),
             ended,
             timeouts: Timeouts::new(&settings.config, settings.trace_one_in),
+            timeouts_start_at: settings.timeouts_start_at,
             copies: Arc::clone(&self.opened.copies),
             knowledge: Arc::clone(&self.registry.knowledge),
             types: settings.types,
