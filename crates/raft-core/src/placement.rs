@@ -170,6 +170,8 @@ impl MoveReason {
 /// A node's state for placement. It outlives roles and terms, but not the process.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Placement {
+    /// When a check last found this node to be a healthy leader.
+    pub(crate) healthy_at: Time,
     pub(crate) links: Links,
     pub(crate) checks: Checks,
     pub(crate) moves: Moves,

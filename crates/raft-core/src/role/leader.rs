@@ -53,8 +53,6 @@ pub struct Leader {
     /// The first entry of this term. Its commit commits all earlier entries.
     term_start: Index,
     elected_at: Time,
-    /// When placement last found this leader healthy.
-    healthy_at: Time,
     progress: NodeMap<Progress>,
     round: Round,
     /// When each round began, ascending, from the last confirmed one on.
@@ -94,7 +92,6 @@ impl Leader {
         let mut leader = Self {
             term_start: next_index,
             elected_at: state.now,
-            healthy_at: state.now,
             progress,
             round: Round::ZERO,
             rounds: VecDeque::new(),

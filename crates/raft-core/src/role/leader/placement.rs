@@ -25,7 +25,7 @@ impl Leader {
         let rivals = self.rivals(state);
         let Some(newest) = checks.newest(state.now) else { return };
         if newest.condition(me, &rivals) == Condition::Healthy {
-            self.healthy_at = state.now;
+            state.placement.healthy_at = state.now;
             return;
         }
         let is_paused = state.placement.moves.paused_for(state.now, Some(me)).is_some();
@@ -40,7 +40,8 @@ impl Leader {
         if is_idle && self.progress.values().any(is_fetching) {
             return;
         }
-        let is_missing_link_lasting = state.now.since(self.healthy_at) >= SLOW_VOTER_PATIENCE
+        let healthy_at = state.placement.healthy_at.max(self.elected_at);
+        let is_missing_link_lasting = state.now.since(healthy_at) >= SLOW_VOTER_PATIENCE
             || checks.lacks_link_to_fast_voter(me, &rivals);
         // Only checks from this term count. That gives the news of the previous move, and of its
         // pause, a few seconds to arrive.
