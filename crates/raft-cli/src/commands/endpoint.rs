@@ -252,6 +252,14 @@ fn targets_in(client: &Client, Listing { server, list }: Listing) -> Targets {
         }
         for url in member.client_urls {
             match url.parse::<Endpoint>() {
+                // Every member may listen on 127.0.0.1 of its own machine. The one that responds
+                // there must not vouch for the others.
+                Ok(endpoint) if server == Server::Service && endpoints.contains(&endpoint) => {
+                    problems.push(format!(
+                        "member {id} was not asked, because another member also advertises {url}; \
+                         give each member its own listen_admin or advertise_admin"
+                    ));
+                }
                 Ok(endpoint) => endpoints.push(endpoint),
                 Err(error) => problems.push(format!("member {id} at {url}: {error}")),
             }

@@ -99,6 +99,26 @@ impl Administered {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn one_member_does_not_vouch_for_others_that_advertise_the_same_port() {
+    let mut service = StockService::new(2);
+    let first = service.admin_address(1);
+    service.configure(&format!("admin_plaintext = true\nadvertise_admin = {first}"));
+    for id in 1..=2 {
+        let address = service.admin_address(id);
+        service.start(id, &["--listen-admin", &address]);
+    }
+    eventually("the shared port is reported", async || {
+        let mut command = Command::new(raftctl());
+        command.args(["endpoint", "health", "--cluster", "--endpoints", &first]);
+        match output(command).await {
+            Err(said) if said.contains("member 2 was not asked") => Ok(()),
+            Ok(said) | Err(said) => Err(said),
+        }
+    })
+    .await;
+}
+
 /// Returns the standard output of a command that succeeds, or else all that it printed.
 async fn output(command: Command) -> Result<String, String> {
     let mut command = tokio::process::Command::from(command);
