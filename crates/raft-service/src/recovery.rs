@@ -20,7 +20,7 @@ pub mod probes;
 pub mod survey;
 mod term;
 
-use raft_runtime::{ClusterId, Identity, NodeId};
+use raft_runtime::{ClusterId, Identity, Membership, NodeId};
 use sha1::{Digest as _, Sha1};
 
 pub use self::term::first_term;
@@ -48,7 +48,38 @@ pub fn recovered_half(old: Identity, number: u64, now: u64) -> u64 {
     Sha1::digest(bytes).iter().take(8).fold(0, |half, byte| (half << 8) | u64::from(*byte))
 }
 
-/// Formats a member's ID as `raftctl member list` shows it.
-pub(crate) fn hexadecimal(node: NodeId) -> String {
-    format!("{:x}", node.get())
+/// How an operator writes a member's ID. The plan uses the same form as `raftctl member list`, so
+/// that "member 10" never means node 16.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IdFormat {
+    /// The form of a service's `id` setting.
+    Decimal,
+    /// The form of `raftd` and etcd.
+    Hexadecimal,
+}
+
+impl IdFormat {
+    /// Formats a member's ID.
+    pub(crate) fn format(self, node: NodeId) -> String {
+        match self {
+            Self::Decimal => node.get().to_string(),
+            Self::Hexadecimal => format!("{:x}", node.get()),
+        }
+    }
+
+    /// Formats a member's ID, followed by the member's address.
+    fn label(self, membership: &Membership, node: NodeId) -> String {
+        let id = self.format(node);
+        match membership.members().get(&node).map(|member| &member.address) {
+            Some(address) if !address.is_empty() => {
+                format!("{id} ({})", String::from_utf8_lossy(address))
+            }
+            Some(_) | None => id,
+        }
+    }
+
+    /// Names a member and its cluster.
+    fn owner_label(self, owner: Identity) -> String {
+        format!("member {} of cluster {}", self.format(owner.peer.node), owner.cluster)
+    }
 }

@@ -15,11 +15,11 @@ use crate::clock;
 use crate::config::Config;
 use crate::error::ServiceError;
 use crate::error_chain::chain;
-use crate::recovery::compare::{Evidence, compare};
+use crate::recovery::compare::{Evidence, compare_with_ids};
 use crate::recovery::fence::{self, DirectoryError, Switch, fence_of, with_suffix};
 use crate::recovery::probes::{ProbeFailure, addresses, probe_all};
 use crate::recovery::survey::{Report, check_stopped};
-use crate::recovery::{first_term, hexadecimal, next_cluster, output};
+use crate::recovery::{IdFormat, first_term, next_cluster, output};
 
 pub(super) const NAME: &str = "recover";
 
@@ -77,8 +77,8 @@ pub(super) fn command() -> Command {
 }
 
 fn member_id(text: &str) -> Result<NodeId, &'static str> {
-    let id = u64::from_str_radix(text, 16).ok().and_then(NodeId::new);
-    id.ok_or("expected a hexadecimal member ID, as the plan shows it")
+    let id = raft_api::parse_node_id(text).and_then(NodeId::new);
+    id.ok_or("expected the number in a node's id setting")
 }
 
 pub(super) fn run(
@@ -95,7 +95,7 @@ pub(super) fn run(
     }
     let to = match arguments.get_one::<PathBuf>("to") {
         Some(to) => absolute(to)?,
-        None => with_suffix(&from, ".recovered"),
+        None => beside(&from)?,
     };
     let mut source = lock(&from)?;
     fence::check_free(&to)?;
@@ -125,6 +125,25 @@ pub(super) fn run(
 fn absolute(path: &Path) -> Result<PathBuf, ServiceError> {
     let failed = ServiceError::io(format!("cannot resolve {}", path.display()));
     Ok(std::path::absolute(path).map_err(failed)?.components().collect())
+}
+
+/// Returns the default place for the new directory. If the old one is a volume of its own, as in a
+/// container, then the place beside it may not outlive this process.
+fn beside(from: &Path) -> Result<PathBuf, ServiceError> {
+    let device = |path: &Path| {
+        let failed = ServiceError::io(format!("cannot read {}", path.display()));
+        fs::metadata(path).map(|metadata| metadata.dev()).map_err(failed)
+    };
+    let to = with_suffix(from, ".recovered");
+    if device(from)? == device(from.parent().unwrap_or(from))? {
+        return Ok(to);
+    }
+    Err(ServiceError::Refused(format!(
+        "{} would not be on the same volume as data_dir; choose a directory on durable storage, \
+         such as --to {}",
+        to.display(),
+        from.join("recovered").display()
+    )))
 }
 
 fn survey(directory: &Path) -> Result<Report, ServiceError> {
@@ -173,8 +192,8 @@ fn print_plan(own: &Report, config: &Config, arguments: &ArgMatches) -> Result<T
     let answers = probe_all(&addresses(log, &brought), &stopped, &config.peers.protection)?;
     let evidence =
         Evidence { own, log, brought: &brought, answers: &answers, lost: &lost, cut: None };
-    let found = compare(&evidence);
-    print(&output::describe(&evidence, &found, CLIENT_ADVICE))?;
+    let found = compare_with_ids(&evidence, IdFormat::Decimal);
+    print(&output::describe(&evidence, &found, IdFormat::Decimal, CLIENT_ADVICE))?;
     if !found.refusals.is_empty() {
         return Err(ServiceError::Refused("the recovery was refused; nothing was changed".into()));
     }
@@ -220,7 +239,7 @@ impl From<ProbeFailure> for ServiceError {
                  peer_key_file, and peer_ca_file"
             )),
             ProbeFailure::Unidentified { member, address, cause } => {
-                let member = hexadecimal(member);
+                let member = member.get();
                 Self::Failed(format!(
                     "cannot tell whether member {member} is still running at {address}: {cause}; \
                      check the peer certificates, or if it is permanently down, add --lost {member}"
@@ -228,5 +247,27 @@ impl From<ProbeFailure> for ServiceError {
             }
             ProbeFailure::Runtime(source) => Self::io("cannot start the tokio runtime")(source),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_new_directory_stays_on_the_volume_of_the_old_one() {
+        let volume = tempfile::tempdir().unwrap();
+        let data = volume.path().join("data");
+        fs::create_dir(&data).unwrap();
+        assert_eq!(beside(&data).unwrap(), volume.path().join("data.recovered"));
+        // This path is a mount point on every supported system.
+        let refusal = beside(Path::new("/dev")).unwrap_err().to_string();
+        assert!(refusal.contains("--to /dev/recovered"), "{refusal}");
+    }
+
+    #[test]
+    fn member_ids_are_decimal_like_the_id_setting() {
+        assert_eq!(IdFormat::Decimal.format(member_id("16").unwrap()), "16");
+        assert_eq!(member_id("10").unwrap().get(), 10);
     }
 }

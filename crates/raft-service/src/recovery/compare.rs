@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use raft_runtime::{EntryId, Identity, Index, Membership, NodeId, Term};
 
-use super::hexadecimal;
+use super::IdFormat;
 use super::survey::{LogFacts, Report};
 
 /// The result of probing a member's address.
@@ -117,6 +117,11 @@ pub struct Comparison {
 
 /// Compares the logs of all survivors.
 pub fn compare(evidence: &Evidence<'_>) -> Comparison {
+    compare_with_ids(evidence, IdFormat::Hexadecimal)
+}
+
+/// Like [`compare`], but the messages write member IDs in the given format.
+pub fn compare_with_ids(evidence: &Evidence<'_>, ids: IdFormat) -> Comparison {
     let Evidence { own, log, brought, cut, .. } = *evidence;
     let of_this_cluster: Vec<&Report> = std::iter::once(own)
         .chain(brought.iter().map(|(_, report)| report))
@@ -142,16 +147,16 @@ pub fn compare(evidence: &Evidence<'_>) -> Comparison {
         .keys()
         .map(|node| (*node, fate(*node, evidence, &membership)))
         .collect();
-    let mut refusals = reports_refused(evidence);
-    refusals.extend(log_refused(evidence, best, &logs));
-    refusals.extend(cut_refused(evidence, &logs));
+    let mut refusals = reports_refused(ids, evidence);
+    refusals.extend(log_refused(ids, evidence, best, &logs));
+    refusals.extend(cut_refused(ids, evidence, &logs));
     // A start is no remedy for the only voter if it stops at an entry.
     let is_stuck = cut.is_some() && membership.has_quorum(|node| node == own.node());
     if log.last != EntryId::ZERO && !is_stuck {
-        refusals.extend(quorum_refused(&logs, &membership, &fates));
+        refusals.extend(quorum_refused(ids, &logs, &membership, &fates));
     }
-    refusals.extend(repair_refused(evidence, &membership, &fates));
-    refusals.extend(living_refused(evidence, &membership, &fates));
+    refusals.extend(repair_refused(ids, evidence, &membership, &fates));
+    refusals.extend(living_refused(ids, evidence, &membership, &fates));
     let shared = brought.iter().map(|(_, report)| {
         let other = report.log.as_ref().ok()?;
         let shared = log.common(other);
@@ -212,15 +217,9 @@ fn loss(
     }
 }
 
-/// Formats a member's ID as `raftctl member list` shows it, followed by the member's address.
+/// Formats a member's ID in hexadecimal, followed by the member's address.
 pub fn label(membership: &Membership, node: NodeId) -> String {
-    let id = hexadecimal(node);
-    match membership.members().get(&node).map(|member| &member.address) {
-        Some(address) if !address.is_empty() => {
-            format!("{id} ({})", String::from_utf8_lossy(address))
-        }
-        Some(_) | None => id,
-    }
+    IdFormat::Hexadecimal.label(membership, node)
 }
 
 fn refusal(code: &'static str, sentence: String) -> Refusal {
@@ -264,13 +263,13 @@ fn is_itself(node: NodeId, found: Identity, own: &Report, membership: &Membershi
 }
 
 /// Reports of other clusters, outdated or duplicate ones.
-fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
+fn reports_refused(ids: IdFormat, evidence: &Evidence<'_>) -> Vec<Refusal> {
     let Evidence { own, log, brought, lost, .. } = *evidence;
     let mut refusals = Vec::new();
     for (place, (file, report)) in brought.iter().enumerate() {
         if report.owner.cluster != own.owner.cluster {
             let (theirs, ours) = (report.owner.cluster, own.owner.cluster);
-            let node = hexadecimal(report.node());
+            let node = ids.format(report.node());
             refusals.push(refusal(
                 "other-cluster",
                 format!(
@@ -279,7 +278,7 @@ fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
                 ),
             ));
         } else if report.log.as_ref().is_ok_and(|other| !log.is_comparable_with(other)) {
-            let node = hexadecimal(report.node());
+            let node = ids.format(report.node());
             refusals.push(refusal(
                 "other-history",
                 format!(
@@ -300,7 +299,7 @@ fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
         } else if let Some((other, _)) =
             brought[..place].iter().find(|(_, other)| other.owner.peer.node == report.node())
         {
-            let node = hexadecimal(report.node());
+            let node = ids.format(report.node());
             refusals.push(refusal(
                 "twice",
                 format!("{other} and {file} are both reports from member {node}; remove one"),
@@ -311,7 +310,7 @@ fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
         *node == own.node() || brought.iter().any(|(_, report)| report.node() == *node)
     };
     for node in lost.iter().filter(|node| has_disk(node)) {
-        let node = hexadecimal(*node);
+        let node = ids.format(*node);
         let sentence = format!(
             "--lost {node} names a member whose disk survived; remove the flag or that member's \
              report"
@@ -323,6 +322,7 @@ fn reports_refused(evidence: &Evidence<'_>) -> Vec<Refusal> {
 
 /// Reasons why this log is not the right one to recover from.
 fn log_refused(
+    ids: IdFormat,
     evidence: &Evidence<'_>,
     (best, most): (&Report, &LogFacts),
     logs: &[(NodeId, &Report, &LogFacts)],
@@ -338,7 +338,7 @@ fn log_refused(
                 "member {} has a newer log (last entry {}, versus {} here); recover from its \
                  directory {} instead, or if that directory is corrupted, omit {file} from \
                  --survivors",
-                label(&most.membership, best.node()),
+                ids.label(&most.membership, best.node()),
                 most.last,
                 log.last,
                 best.directory
@@ -352,7 +352,7 @@ fn log_refused(
             format!(
                 "member {0} reports entries committed up to {1}, but every surviving log ends \
                  earlier, so acknowledged writes were lost; restore a backup",
-                label(&ahead.membership, *node),
+                ids.label(&ahead.membership, *node),
                 ahead.commit
             ),
         ));
@@ -365,13 +365,13 @@ fn log_refused(
         let sentence = format!(
             "this member ({}) is not in the cluster's latest membership; recover from a current \
              member and omit this member's report",
-            hexadecimal(own.node())
+            ids.format(own.node())
         );
         refusals.push(refusal("no-member", sentence));
     }
     let is_known = |node| logs.iter().any(|(.., log)| log.membership.members().contains_key(node));
     for node in lost.iter().filter(|node| !is_known(*node)) {
-        let node = hexadecimal(*node);
+        let node = ids.format(*node);
         let sentence = format!("--lost {node}: no member has this ID");
         refusals.push(refusal("unknown", sentence));
     }
@@ -379,7 +379,11 @@ fn log_refused(
 }
 
 /// A survivor that may keep more than this log does once it is cut.
-fn cut_refused(evidence: &Evidence<'_>, logs: &[(NodeId, &Report, &LogFacts)]) -> Option<Refusal> {
+fn cut_refused(
+    ids: IdFormat,
+    evidence: &Evidence<'_>,
+    logs: &[(NodeId, &Report, &LogFacts)],
+) -> Option<Refusal> {
     let cut = evidence.cut?;
     let others =
         logs.iter().filter(|(node, _, log)| *node != evidence.own.node() && log.last > cut);
@@ -388,7 +392,7 @@ fn cut_refused(evidence: &Evidence<'_>, logs: &[(NodeId, &Report, &LogFacts)]) -
         "this member's log is usable only up to entry {cut}, but member {} has entries up to {}; \
          recover from that member's directory {} instead, and omit this member's report; see \
          docs/server/repair.md#corrupted-values",
-        label(&log.membership, *node),
+        ids.label(&log.membership, *node),
         log.last,
         report.directory
     );
@@ -397,6 +401,7 @@ fn cut_refused(evidence: &Evidence<'_>, logs: &[(NodeId, &Report, &LogFacts)]) -
 
 /// Survivors that can still elect a leader, alone or with the members that answer.
 fn quorum_refused(
+    ids: IdFormat,
     logs: &[(NodeId, &Report, &LogFacts)],
     membership: &Membership,
     fates: &[(NodeId, Fate)],
@@ -438,7 +443,7 @@ fn quorum_refused(
         };
         if theirs.has_quorum(votes) {
             let who = theirs.members().keys().filter(|node| theirs.is_voter(**node));
-            let who = who.filter(|node| votes(**node)).map(|node| label(theirs, *node));
+            let who = who.filter(|node| votes(**node)).map(|node| ids.label(theirs, *node));
             return Some(start(who.collect(), theirs));
         }
     }
@@ -451,13 +456,14 @@ fn quorum_refused(
     };
     membership.has_quorum(lives).then(|| {
         let who = membership.members().keys().filter(|node| membership.is_voter(**node));
-        let who = who.filter(|node| lives(**node)).map(|node| label(membership, *node));
+        let who = who.filter(|node| lives(**node)).map(|node| ids.label(membership, *node));
         start(who.collect(), membership)
     })
 }
 
 /// Survivors that are a quorum with those whose damaged entries they may be able to replace.
 fn repair_refused(
+    ids: IdFormat,
     evidence: &Evidence<'_>,
     membership: &Membership,
     fates: &[(NodeId, Fate)],
@@ -472,14 +478,9 @@ fn repair_refused(
         "the survivors form a quorum together with member {}, which can repair its corrupted \
          entries; start them all; if they cannot elect a leader, create new reports and leave \
          {file} out of --survivors",
-        label(membership, report.node())
+        ids.label(membership, report.node())
     );
     Some(refusal("may-repair", sentence))
-}
-
-/// A member and its cluster, with the id in hexadecimal as `--lost` and `member list` have it.
-pub(super) fn owner_label(owner: Identity) -> String {
-    format!("member {} of cluster {}", hexadecimal(owner.peer.node), owner.cluster)
 }
 
 /// `a`, `a and b`, `a, b and c`.
@@ -504,6 +505,7 @@ fn voters(membership: &Membership) -> String {
 /// Once the survivor has left, a majority with empty directories and `--initial-cluster-state=new`
 /// founds the old cluster again without its keys. So the operator must know of all that answer.
 fn living_refused(
+    ids: IdFormat,
     evidence: &Evidence<'_>,
     membership: &Membership,
     fates: &[(NodeId, Fate)],
@@ -512,7 +514,7 @@ fn living_refused(
     let mut refusals = Vec::new();
     for Answer { node, address, said } in answers {
         let Ok(found) = said else { continue };
-        let who = label(membership, *node);
+        let who = ids.label(membership, *node);
         let has_disk =
             *node == own.node() || brought.iter().any(|(_, report)| report.node() == *node);
         if has_disk && found.cluster == own.owner.cluster {
@@ -529,9 +531,9 @@ fn living_refused(
                 format!(
                     "{} is running at {address} in place of member {who}; if that cluster replaced \
                      yours, join it with an empty data directory; if it's an unrelated cluster, \
-                     add --lost {:x}",
-                    owner_label(*found),
-                    node.get()
+                     add --lost {}",
+                    ids.owner_label(*found),
+                    ids.format(*node)
                 ),
             ));
         } else if !lost.contains(node)
@@ -542,8 +544,8 @@ fn living_refused(
                 format!(
                     "member {who} is running on a different disk, which may have newer data; stop \
                      the member, survey it, and add its report to --survivors, or to abandon its \
-                     data, add --lost {:x}",
-                    node.get()
+                     data, add --lost {}",
+                    ids.format(*node)
                 ),
             ));
         } else if !lost.contains(node)
@@ -553,8 +555,8 @@ fn living_refused(
                 "answers",
                 format!(
                     "member {who} is still running; stop it, survey it, and add its report to \
-                     --survivors, or to abandon its data, add --lost {:x}",
-                    node.get()
+                     --survivors, or to abandon its data, add --lost {}",
+                    ids.format(*node)
                 ),
             ));
         }

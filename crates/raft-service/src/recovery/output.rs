@@ -5,13 +5,18 @@ use std::fmt::Write as _;
 use raft_runtime::{EntryId, Index, NodeId};
 use serde_json::{Value, json};
 
-use super::compare::{Comparison, Evidence, Fate, Loss, label, owner_label};
-use super::hexadecimal;
+use super::IdFormat;
+use super::compare::{Comparison, Evidence, Fate, Loss};
 use super::survey::{LogFacts, Report};
 
 /// Formats the recovery plan as text for an operator. If writes may be lost, the text includes
 /// `client_advice`, which says what that means for the application's clients.
-pub fn describe(evidence: &Evidence<'_>, found: &Comparison, client_advice: &str) -> String {
+pub fn describe(
+    evidence: &Evidence<'_>,
+    found: &Comparison,
+    ids: IdFormat,
+    client_advice: &str,
+) -> String {
     let mut out = String::new();
     let Evidence { own, log, brought, .. } = *evidence;
     let mut line = |text: String| {
@@ -19,15 +24,19 @@ pub fn describe(evidence: &Evidence<'_>, found: &Comparison, client_advice: &str
         _ = writeln!(out, "{text}");
     };
     line(format!("cluster    {}", own.owner.cluster));
-    line(format!("logs       {}  {}", "here", facts(own, log)));
+    line(format!("logs       {}  {}", "here", summarize(own, log, ids)));
     for ((file, report), shared) in brought.iter().zip(&found.shared) {
         let summary = match (&report.log, shared) {
             (Ok(theirs), Some(shared)) => {
-                format!("{}; {}", facts(report, theirs), difference(log.last, theirs.last, *shared))
+                format!(
+                    "{}; {}",
+                    summarize(report, theirs, ids),
+                    difference(log.last, theirs.last, *shared)
+                )
             }
-            (Ok(theirs), None) => facts(report, theirs),
+            (Ok(theirs), None) => summarize(report, theirs, ids),
             (Err(damage), _) => {
-                format!("{}  unreadable: {damage}", hexadecimal(report.node()))
+                format!("{}  unreadable: {damage}", ids.format(report.node()))
             }
         };
         line(format!("           {file}  {summary}"));
@@ -39,9 +48,9 @@ pub fn describe(evidence: &Evidence<'_>, found: &Comparison, client_advice: &str
     for (node, fate) in &found.fates {
         line(format!(
             "           {}, {}: {}",
-            label(&found.membership, *node),
+            ids.label(&found.membership, *node),
             role(found, *node),
-            describe_fate(fate)
+            describe_fate(fate, ids)
         ));
     }
     line(format!("kept       {}", kept(found)));
@@ -101,11 +110,15 @@ pub fn document(evidence: &Evidence<'_>, found: &Comparison) -> Value {
     })
 }
 
-/// Summarizes a survivor's report in one line.
+/// Summarizes a survivor's report in one line, with the member's ID in hexadecimal.
 pub fn facts(report: &Report, log: &LogFacts) -> String {
+    summarize(report, log, IdFormat::Hexadecimal)
+}
+
+fn summarize(report: &Report, log: &LogFacts, ids: IdFormat) -> String {
     let mut out = format!(
         "{}  last entry {}, committed up to {}, term {}",
-        hexadecimal(report.node()),
+        ids.format(report.node()),
         log.last,
         log.commit,
         log.term
@@ -157,13 +170,15 @@ fn fate_value(fate: &Fate) -> String {
         Fate::Damaged => "its disk was reported and is unreadable".to_owned(),
         Fate::OtherDisk => "reported with another disk or history than the recorded one".to_owned(),
         Fate::Answers => "answers".to_owned(),
-        Fate::Replaced(found) => format!("gone; {} answers at its address", owner_label(*found)),
+        Fate::Replaced(found) => {
+            format!("gone; {} answers at its address", IdFormat::Hexadecimal.owner_label(*found))
+        }
         Fate::Gone(why) => format!("gone ({why})"),
     }
 }
 
 /// Explains to the operator what is known about a member.
-fn describe_fate(fate: &Fate) -> String {
+fn describe_fate(fate: &Fate, ids: IdFormat) -> String {
     match fate {
         Fate::Here => "becomes the only member".to_owned(),
         Fate::Survived => "survived".to_owned(),
@@ -174,7 +189,9 @@ fn describe_fate(fate: &Fate) -> String {
                 .to_owned()
         }
         Fate::Answers => "answers".to_owned(),
-        Fate::Replaced(found) => format!("gone; {} is running at its address", owner_label(*found)),
+        Fate::Replaced(found) => {
+            format!("gone; {} is running at its address", ids.owner_label(*found))
+        }
         Fate::Gone(why) => format!("gone ({why})"),
     }
 }

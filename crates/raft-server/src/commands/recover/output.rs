@@ -1,5 +1,6 @@
 //! Formats the recovery plan, with the advice that etcd's clients need.
 
+use raft_service::recovery::IdFormat;
 use raft_service::recovery::compare::{Comparison, Evidence};
 pub use raft_service::recovery::output::{document, facts};
 
@@ -10,5 +11,10 @@ const REUSED_REVISIONS: &str = "new writes will reuse the revision numbers of lo
 
 /// Formats the recovery plan as text for an operator.
 pub fn describe(evidence: &Evidence<'_>, found: &Comparison) -> String {
-    raft_service::recovery::output::describe(evidence, found, REUSED_REVISIONS)
+    raft_service::recovery::output::describe(
+        evidence,
+        found,
+        IdFormat::Hexadecimal,
+        REUSED_REVISIONS,
+    )
 }
