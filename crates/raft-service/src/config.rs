@@ -58,6 +58,19 @@ pub(crate) struct ClientPort {
     protection: Protection,
 }
 
+impl ClientPort {
+    /// Returns a check that a caller's name must pass before the application sees it.
+    ///
+    /// An application takes a caller without a name for one on a port without TLS, and may trust
+    /// it. A certificate that has no name must not get that trust.
+    pub(crate) fn name_check(&self) -> fn(Option<&str>) -> bool {
+        match self.protection.tls() {
+            Some(_) => |name| name.is_some(),
+            None => |_| true,
+        }
+    }
+}
+
 impl Config {
     /// Returns the value of a setting, such as one that you declared with
     /// [`Service::with_setting`](crate::Service::with_setting).
@@ -126,6 +139,16 @@ impl Config {
         }
         if let Some(admin) = &self.admin {
             admin.port().check()?;
+            // A peer can read and change everything, whatever names the administration port lists.
+            // Without TLS between peers, the operator has chosen to trust the whole network.
+            if let (Some(tls), Some(_)) = (admin.tls(), self.peers.protection.tls())
+                && way_to_peers(&Protection::Tls(tls.clone()), &self.peers.protection).is_some()
+            {
+                let problem = "any certificate from admin_ca_file could pose as a peer; sign the \
+                               administrators' certificates with another CA, or set \
+                               peer_allowed_names";
+                return Err(ServiceError::Settings(vec![problem.to_owned()]));
+            }
         }
         let opened = self.backups.as_ref().map(BackupConfig::open).transpose();
         opened.map_err(ServiceError::io("cannot use backup_url"))?;

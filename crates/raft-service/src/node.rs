@@ -95,7 +95,7 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
         let handle = loading.await.map_err(|error| ServiceError::Task(error.into()))??;
         let raft = (self.raft_of)(&handle).clone();
         if let (Some(serve_clients), Some(port)) = (self.serve_clients, &config.clients)
-            && let Err(error) = serve_clients(&handle, port.listener.clone())
+            && let Err(error) = serve_clients(&handle, port)
         {
             raft.shutdown().await;
             return Err(error.into());

@@ -10,12 +10,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use raft_runtime::database::{Database, ReplicatedDatabase};
-use raft_runtime::remote::{Action, Caller, DatabaseQueries, Listener, Queries};
-use raft_runtime::{Builder, FatalError, Raft, Replicated, Settings, StartError, State};
+use raft_runtime::remote::{Action, Caller, DatabaseQueries, Queries};
+use raft_runtime::{Builder, FatalError, GroupId, Raft, Replicated, Settings, StartError, State};
 
 use crate::backups::Restorer;
-use crate::config::Config;
 use crate::config::table::{self, Setting};
+use crate::config::{ClientPort, Config};
 use crate::error::{BoxError, ServiceError};
 use crate::node::Node;
 
@@ -56,7 +56,7 @@ pub struct Service<H> {
 }
 
 type Replicate<H> = Box<dyn FnOnce(Builder, &Path) -> Result<H, StartError> + Send>;
-type ServeClients<H> = Box<dyn FnOnce(&H, Listener) -> Result<SocketAddr, StartError> + Send>;
+type ServeClients<H> = Box<dyn FnOnce(&H, &ClientPort) -> Result<SocketAddr, StartError> + Send>;
 type Task<H> = Box<dyn FnOnce(Node<H>) -> TaskFuture + Send>;
 type TaskFuture = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send>>;
 
@@ -80,13 +80,14 @@ impl<S: Queries> Service<Replicated<S>> {
     /// `listen_clients`.
     ///
     /// The node calls `allows` for every request and rejects the request if it returns `false`. The
-    /// function must not block.
+    /// function must not block. A caller has no name only if the port doesn't use TLS, because the
+    /// node rejects the requests of a certificate without a name.
     pub fn with_clients(
         mut self,
         allows: impl Fn(&Caller, Action) -> bool + Send + Sync + 'static,
     ) -> Self {
-        self.serve_clients = Some(Box::new(|state, listener| {
-            state.serve_clients(listener, move |caller, _, action| allows(caller, action))
+        self.serve_clients = Some(Box::new(|state, port| {
+            state.serve_clients(port.listener.clone(), permission(port, allows))
         }));
         self
     }
@@ -126,11 +127,20 @@ impl<D: DatabaseQueries> Service<ReplicatedDatabase<D>> {
         mut self,
         allows: impl Fn(&Caller, Action) -> bool + Send + Sync + 'static,
     ) -> Self {
-        self.serve_clients = Some(Box::new(|database, listener| {
-            database.serve_clients(listener, move |caller, _, action| allows(caller, action))
+        self.serve_clients = Some(Box::new(|database, port| {
+            database.serve_clients(port.listener.clone(), permission(port, allows))
         }));
         self
     }
+}
+
+/// Returns the permission check of the client port, given the application's.
+fn permission<F: Fn(&Caller, Action) -> bool>(
+    port: &ClientPort,
+    allows: F,
+) -> impl Fn(&Caller, GroupId, Action) -> bool + use<F> {
+    let is_acceptable = port.name_check();
+    move |caller, _, action| is_acceptable(caller.name.as_deref()) && allows(caller, action)
 }
 
 impl<H: Clone + Send + Sync + 'static> Service<H> {

@@ -58,6 +58,16 @@ fn each_mistake_has_one_message() {
 }
 
 #[test]
+fn a_client_needs_a_name_if_the_port_uses_tls() {
+    let check = |lines: &str| {
+        let config = read(&format!("{ALONE}listen_clients = 127.0.0.1:1\n{lines}")).unwrap();
+        [None, Some("checkout")].map(config.clients.unwrap().name_check())
+    };
+    assert_eq!(check(""), [true, true]);
+    assert_eq!(check("client_cert_file=a\nclient_key_file=b\nclient_ca_file=c"), [false, true]);
+}
+
+#[test]
 fn a_joining_node_needs_no_members() {
     let config = read("id = 4\njoin = true\naddress = localhost:7004\ndata_dir = data").unwrap();
     assert!(config.raft.initial_members().is_empty());

@@ -97,3 +97,21 @@ async fn with_tls_a_client_needs_an_allowed_name_and_the_permission_of_the_appli
     assert_eq!(reports.query(Consistency::Linearizable, "apples".into()).await, Ok(2));
     assert!(connect(&clients.tls("intern", &peers)).await.is_err());
 }
+
+#[tokio::test]
+async fn the_peer_port_must_not_accept_the_certificates_of_administrators() {
+    let service = StockService::new(1);
+    let [ca, _] = ["ca", "admins"].map(|name| Authority::new(service.dir(), name, None));
+    ca.tls("node", &ca);
+    for port in ["peer", "admin"] {
+        service.configure(&format!(
+            "{port}_cert_file = ca.node.crt\n{port}_key_file = ca.node.key\n{port}_ca_file = ca"
+        ));
+    }
+    service.configure("listen_admin = 127.0.0.1:0\nadmin_allowed_names = alice");
+    let refusal = printed(&service.run(1, &["check-config"]).await, 1);
+    assert!(refusal.contains("admin_ca_file could pose as a peer"), "{refusal}");
+    for remedy in ["--peer-allowed-names=node", "--admin-ca-file=admins"] {
+        printed(&service.run(1, &["check-config", remedy]).await, 0);
+    }
+}
