@@ -63,6 +63,10 @@ pub enum Exit {
 
 /// A running member whose state is backed up.
 pub trait Member: Send + Sync + Sized + 'static {
+    /// Whether the member learns the name of its backup series by [asking](Self::ask) its peers
+    /// instead of from the log. Such a member asks more often until it knows a name.
+    const LEARNS_SERIES_FROM_PEERS: bool = false;
+
     /// Returns the member's node.
     fn raft(&self) -> &Raft;
 

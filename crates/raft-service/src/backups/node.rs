@@ -83,6 +83,8 @@ impl Node {
 }
 
 impl driver::Member for Node {
+    const LEARNS_SERIES_FROM_PEERS: bool = true;
+
     fn raft(&self) -> &Raft {
         &self.raft
     }

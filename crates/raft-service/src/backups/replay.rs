@@ -28,6 +28,8 @@ pub(super) struct Replayer<'a> {
     /// Why this application must not use these backups. Unlike corruption, this applies to the
     /// whole series, so the restore doesn't fall back to older files.
     pub(super) refusal: Option<String>,
+    /// Whether to report no digest, which keeps a test restore from reading older backups.
+    pub(super) skips_comparison: bool,
     progress: ReplayProgress,
 }
 
@@ -50,6 +52,7 @@ impl<'a> Replayer<'a> {
             machine: RefCell::new(machine),
             reached: Header::default(),
             refusal: None,
+            skips_comparison: false,
             progress: ReplayProgress::new(&restorer.application),
         })
     }
@@ -93,8 +96,11 @@ impl Replay for Replayer<'_> {
         let entry = ServiceEntry::decode(record)?;
         let index = Index::new(self.reached.applied.index.get().saturating_add(1));
         let id = EntryId::new(self.reached.applied.term, index);
-        if let Some(command) = entry.command {
-            self.machine.get_mut().apply(id, command).map_err(|error| error.to_string())?;
+        if let Some(command) = entry.command
+            && let Err(error) = self.machine.get_mut().apply(id, command)
+        {
+            let refusal = format!("cannot apply the command at index {}: {error}", index.get());
+            return Err(self.refusal.insert(refusal).clone());
         }
         if index.get().is_multiple_of(COMMIT_ENTRIES) {
             self.commit().map_err(|error| error.to_string())?;
@@ -109,6 +115,9 @@ impl Replay for Replayer<'_> {
 
     /// Uses the fingerprint, because it doesn't depend on the order of a hash map.
     fn digest(&self) -> Option<u64> {
+        if self.skips_comparison {
+            return None;
+        }
         self.commit().ok()?;
         let fingerprint = self.machine.borrow().fingerprint()?;
         fingerprint()

@@ -55,6 +55,8 @@ type Open = Arc<dyn Fn(&Path) -> Box<dyn StateMachine> + Send + Sync>;
 #[derive(Clone)]
 pub struct Restorer {
     pub(super) application: String,
+    /// The application's name before it was renamed. One series can have backups under both names.
+    former_name: Option<String>,
     version: u32,
     check_types: fn(&[u8]) -> Result<(), StartError>,
     pub(super) open: Open,
@@ -145,6 +147,7 @@ impl Restorer {
     ) -> Self {
         Self {
             application: application.to_owned(),
+            former_name: None,
             version: S::VERSION,
             check_types: TypedStateMachine::<S>::check_stored_types,
             open: Arc::new(move |_| Box::new(TypedStateMachine::new(initial()))),
@@ -160,6 +163,7 @@ impl Restorer {
         let open = Arc::new(open);
         Self {
             application: application.to_owned(),
+            former_name: None,
             version: D::VERSION,
             check_types: |_| Ok(()),
             open: Arc::new(move |directory| {
@@ -169,10 +173,11 @@ impl Restorer {
         }
     }
 
-    /// Accepts the backups that were written under another name, after you've renamed the service.
+    /// Also accepts the backups that were written under the name `application`. Use this after
+    /// you've renamed the service.
     #[must_use]
     pub fn with_application(self, application: &str) -> Self {
-        Self { application: application.to_owned(), ..self }
+        Self { former_name: Some(application.to_owned()), ..self }
     }
 
     /// Restores a backup into the empty directory `data_dir`, for the node of `config`. Afterward,
@@ -205,6 +210,7 @@ impl Restorer {
     ///
     /// For continuous backups, this also replays older backups up to the full backup that it
     /// started from, and compares the two states. That exposes an `apply` that isn't deterministic.
+    /// If this release can't read the older backups, the result has a note instead.
     ///
     /// # Errors
     ///
@@ -219,7 +225,14 @@ impl Restorer {
             Source::Point(point) => point,
         };
         let (series, keys) = self.find(point, Purpose::Verify).map_err(failed)?;
-        let verified = series.verify(point.target, &keys, &mut state);
+        let mut verified = series.verify(point.target, &keys, &mut state);
+        // The refusal may concern only the older backups that the comparison reads, for example
+        // because they come from another release. That doesn't affect the requested point.
+        let refusal = state.refusal.take();
+        if refusal.is_some() {
+            state.skips_comparison = true;
+            verified = series.verify(point.target, &keys, &mut state);
+        }
         let verified = unless_refused(verified, &mut state).map_err(failed)?;
         let mut restored = describe(point, &series, verified.replayed);
         if verified.has_damage {
@@ -228,13 +241,17 @@ impl Restorer {
                 restored.notes.join("; ")
             )));
         }
-        restored.notes.push(match verified.compared {
-            Some((full, _)) => format!(
+        restored.notes.push(match (verified.compared, refusal) {
+            (Some((full, _)), _) => format!(
                 "replaying older backups gives the same state as the full backup at index {}",
                 full.index
             ),
-            None => "the full backup was not compared with a replay of the log, which takes an \
-                     older full backup and a fingerprint of the state"
+            (None, Some(refusal)) => format!(
+                "the full backup was not compared with a replay of the log, because this program \
+                 cannot use the older backups: {refusal}"
+            ),
+            (None, None) => "the full backup was not compared with a replay of the log, which \
+                             takes an older full backup and a fingerprint of the state"
                 .to_owned(),
         });
         Ok(restored)
@@ -281,7 +298,7 @@ impl Restorer {
     /// Checks that this application can use the backup with this header.
     pub(super) fn check(&self, header: &Header) -> Result<(), String> {
         let Header { application, application_version: version, types, .. } = header;
-        if *application != self.application {
+        if *application != self.application && self.former_name.as_ref() != Some(application) {
             return Err(format!(
                 "a backup of the application {application:?}, not of {:?}; if you renamed the \
                  application, pass --application {application:?}",

@@ -1,15 +1,16 @@
 //! What a restore produces, and what it refuses.
 
 use std::fs;
+use std::time::Duration;
 
-use raft_runtime::{Index, SessionTag, State, Trouble};
+use raft_runtime::{FileStorage, Index, Loopback, SessionTag, State, Trouble};
 use raft_service::backups::{
     BackupFile, BackupPlan, Point, RestoreError, Restorer, Source, Target,
 };
 use raft_service::clock;
 use serde::{Deserialize, Serialize};
 
-use crate::group::{Group, Numbers, Site, config, eventually, read, restorer};
+use crate::group::{Group, Numbers, Site, TIMEOUT, config, eventually, read, restorer};
 
 #[tokio::test]
 async fn any_index_or_time_is_restored_and_a_retried_command_counts_once() {
@@ -154,6 +155,38 @@ async fn a_refused_restore_names_the_cause_and_leaves_the_directory_as_it_was() 
     old.start(1);
     assert_eq!(read(old.any()).await, [1]);
     old.stop().await;
+}
+
+#[tokio::test]
+async fn older_backups_that_the_program_refuses_do_not_fail_a_test_restore() {
+    let mut site = Site::new();
+    let mut old = Group::new(&site, "old", 7, 1).started();
+    site.reaches(old.write(1).await).await;
+    old.stop().await;
+    let directory = old.data_dir(1);
+    drop(old);
+
+    // The service is renamed, and it adds a full backup under the new name to its series.
+    site.config.interval = Duration::from_millis(1);
+    let raft = config(7, 1, 1);
+    let mut plan = BackupPlan::open("letters", Some(&site.config), &raft, &directory).unwrap();
+    let node = plan
+        .builder(raft)
+        .storage(FileStorage::open(&directory).unwrap())
+        .transport(Loopback::network().join())
+        .operation_timeout(TIMEOUT)
+        .replicate(Numbers::default())
+        .unwrap();
+    let backups = plan.start(node.raft());
+    node.propose(2).await.unwrap();
+    eventually("there is a new full backup", || backups.status().counts.full_backups > 0).await;
+    backups.shut_down_node().await;
+
+    let point = Source::Point(site.point(Target::Newest));
+    let renamed = Restorer::for_state("letters", Numbers::default);
+    let notes = renamed.verify(&point).unwrap().notes;
+    assert!(notes.iter().any(|note| note.contains("was not compared")), "{notes:?}");
+    renamed.with_application("numbers").verify(&point).unwrap();
 }
 
 #[test]

@@ -131,7 +131,7 @@ pub(in crate::backups) async fn ask_all(member: &impl Member) {
 }
 
 /// Asks them again and again, and immediately when the leader changes.
-pub(super) async fn keep_asking(member: &impl Member) {
+pub(super) async fn keep_asking<M: Member>(member: &M) {
     let (mut status, mut leader, mut has_warned) = (member.raft().status(), None, false);
     loop {
         let changed = async { status.wait_for(|status| status.leader != leader).await.is_ok() };
@@ -144,9 +144,9 @@ pub(super) async fn keep_asking(member: &impl Member) {
                      --backup-url; give it the same URL as the other members"
                 );
             }
-            let is_led = member.raft().leader().is_some();
+            let may_learn = M::LEARNS_SERIES_FROM_PEERS && member.raft().leader().is_some();
             let awaits_series =
-                is_led && member.scheduler().is_some() && member.state().series.is_none();
+                may_learn && member.scheduler().is_some() && member.state().series.is_none();
             sleep(if awaits_series { ASK_INTERVAL_WITHOUT_SERIES } else { ASK_INTERVAL }).await;
         };
         // A new leader needs the clocks at once, also while a round waits for a silent peer.
