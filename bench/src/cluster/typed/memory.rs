@@ -125,8 +125,9 @@ async fn measure<M: Map, const IS_NAMED: bool>(directory: &Path) -> Result<Usage
     Ok(Usage { state_bytes, peak_bytes })
 }
 
-trait Map:
-    Extend<(String, String)> + Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static
+trait Map: Extend<(String, String)> + Clone + Default + Send + Sync + 'static
+where
+    Self: Serialize + DeserializeOwned,
 {
 }
 

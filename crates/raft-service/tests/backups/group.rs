@@ -14,7 +14,7 @@ use raft_service::backups::{
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::time::{interval, timeout};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -179,8 +179,9 @@ pub(crate) async fn read(node: &Replicated<Numbers>) -> Vec<u32> {
 
 pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let wait = async {
+        let mut pace = interval(Duration::from_millis(20));
         while !holds() {
-            sleep(Duration::from_millis(20)).await;
+            pace.tick().await;
         }
     };
     assert!(timeout(TIMEOUT, wait).await.is_ok(), "timed out until {what}");
