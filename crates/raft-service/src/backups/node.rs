@@ -172,7 +172,8 @@ impl driver::Member for Node {
 
     fn restore_advice(&self, location: &Location) -> String {
         format!(
-            "run {} restore {location}; see docs/library/backup-and-recovery.md",
+            "run {} restore {location} on every initial member, including this one; see \
+             docs/library/backup-and-recovery.md",
             self.application
         )
     }
