@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{LazyLock, Mutex, RwLock};
 
 use raft_runtime::{ChangeRequest, Index, MemoryStorage, Promotion};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -131,15 +131,19 @@ async fn permissions_queries_and_serde_run_on_no_thread_that_sends_pings() {
     assert!(threads.contains("raft-calls") && !threads.contains("raft-clients"), "{threads:?}");
 }
 
-/// The name of the thread that last cloned a [`Cloned`].
-static CLONED_ON: Mutex<Option<String>> = Mutex::new(None);
+/// The next clone of a [`Cloned`] reports that it has begun, and then waits for permission to end.
+static NEXT_CLONE: Mutex<Option<(oneshot::Sender<()>, oneshot::Receiver<()>)>> = Mutex::new(None);
 
 #[derive(Serialize, Deserialize)]
 struct Cloned;
 
 impl Clone for Cloned {
     fn clone(&self) -> Self {
-        *CLONED_ON.lock().unwrap() = std::thread::current().name().map(str::to_owned);
+        let next = NEXT_CLONE.lock().unwrap().take();
+        if let Some((has_begun, may_end)) = next {
+            has_begun.send(()).unwrap();
+            _ = may_end.blocking_recv();
+        }
         Self
     }
 }
@@ -151,14 +155,20 @@ impl State for Cloned {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fingerprint_after_a_change_of_members_clones_the_state_on_an_apply_thread() {
+async fn a_node_responds_while_a_fingerprint_after_a_change_of_members_clones_its_state() {
     const FIRST_FINGERPRINT: Index = Index::new(1024);
     let node = start_alone(Cloned);
     while node.propose_with_position(()).await.unwrap().0.index().next() < FIRST_FINGERPRINT {}
+    let ((has_begun, begun), (end, may_end)) = (oneshot::channel(), oneshot::channel());
+    *NEXT_CLONE.lock().unwrap() = Some((has_begun, may_end));
     let (id, promotion) = (NodeId::new(2).unwrap(), Promotion::Automatic);
     let add = raft_runtime::Change::AddLearner { node: id, address: "".into(), promotion };
-    node.raft().change_membership(ChangeRequest::new([add])).await.unwrap();
-    node.raft().barrier(Consistency::Linearizable).await.unwrap();
-    assert_eq!(CLONED_ON.lock().unwrap().as_deref(), Some("raft-apply"));
+    let change = node.raft().change_membership(ChangeRequest::new([add]));
+    let (changed, ()) = tokio::join!(change, async {
+        in_time(begun).await.unwrap();
+        in_time(node.raft().status_now()).await.unwrap();
+        end.send(()).unwrap();
+    });
+    changed.unwrap();
     node.raft().shutdown().await;
 }
