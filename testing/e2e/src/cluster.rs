@@ -215,7 +215,17 @@ impl Cluster {
             self.launch(member);
             self.set_flags(member, &[]);
         }
-        self.wait_ready(founders.collect()).await
+        self.wait_ready(founders.clone().collect()).await?;
+        // A member is ready before its disk has the first entries. If a test killed it or hung its
+        // disk that early, it would count as a member that has never caught up.
+        for member in founders.filter(|_| self.settings.program.is_none()) {
+            let marker = self.data_dir(member).join("CAUGHT_UP");
+            eventually("the member has recorded that it has caught up", || async {
+                marker.metadata()
+            })
+            .await;
+        }
+        Ok(())
     }
 
     fn routes(&self) -> Vec<Route> {

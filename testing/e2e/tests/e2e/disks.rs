@@ -25,12 +25,6 @@ async fn start_with(disks: usize, flags: &[&str]) -> Option<(Vec<VolatileDisk>, 
     let paths = disks.iter().map(|disk| disk.path().to_owned()).collect();
     let flags = flags.iter().chain(&["--bcrypt-cost=4"]).map(ToString::to_string).collect();
     let cluster = Cluster::start(Settings { disks: paths, flags, ..Settings::default() }).await;
-    // A member serves before its disk has the first entries. If the disk hung that early, the
-    // member would count as one that has never caught up.
-    for member in 0..3 {
-        let marker = cluster.data_dir(member).join("CAUGHT_UP");
-        eventually("the member has caught up", || async { marker.metadata() }).await;
-    }
     Some((disks, cluster))
 }
 
