@@ -28,12 +28,14 @@ const CRATE: &str = "stock-service";
 /// The line that the script prints after each block.
 const END_OF_BLOCK: &str = "=== end of block ===";
 
-/// Runs before the page's commands. The trap keeps the nodes from outliving the script.
+/// Runs before the page's commands. The trap keeps the nodes from outliving the script. They can't
+/// watch their standard input instead, because a background job has none.
 ///
 /// A busy machine can cause an election or a timeout at any moment, so `raftctl` is retried. That
 /// is safe because the page uses it only for commands that can be repeated.
 const PRELUDE: &str = r#"
 set -eo pipefail
+unset RAFTD_EXIT_WITH_STDIN
 trap 'kill -9 $(jobs -p) 2> /dev/null || true' EXIT
 raftctl() { until command raftctl "$@"; do sleep 0.2; done; }
 "#;
