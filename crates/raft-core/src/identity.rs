@@ -67,6 +67,9 @@ pub(crate) struct Replica {
     /// Peers that are known to have data although they sent no report: a peer of version 0.1 showed
     /// a term or entries, or a leader refused the handshake.
     showed_data: BTreeSet<NodeId>,
+    /// The latest sign of a leader that `heard_leader` doesn't cover, or else the start of the
+    /// process. It only delays a health condition, and no election depends on it.
+    leader_seen_at: Time,
     /// When this replica last asked all of its peers.
     inquired_at: Option<Time>,
     /// When this replica next asks the foreign or diverged peers, which an operator may have
@@ -122,6 +125,7 @@ impl Replica {
             known: NodeMap::new(),
             asked_at: NodeMap::new(),
             showed_data: BTreeSet::new(),
+            leader_seen_at: now,
             inquired_at: None,
             recheck_at: None,
             founder: Founder::new(now),
@@ -159,6 +163,11 @@ impl Replica {
         if self.session.is_some_and(|session| session.leader.node == peer) {
             self.inquired_at.get_or_insert(now);
         }
+    }
+
+    /// Records that the group had a leader at this time.
+    pub(crate) fn saw_leader(&mut self, at: Time) {
+        self.leader_seen_at = self.leader_seen_at.max(at);
     }
 
     /// Records that a leader refused the disk of this node, which shows that the group exists.
@@ -414,6 +423,9 @@ impl ServerState {
         }
         if !may_take || self.replica.has_diverged() {
             return false;
+        }
+        if leads {
+            self.replica.saw_leader(self.now);
         }
         let is_contradicted = self.is_contradicted_by(&report.membership);
         if !is_contradicted {

@@ -97,8 +97,10 @@ fn mixed_group(network: &Loopback) -> ([Replicated<New>; 2], Replicated<Old>) {
 #[track_caller]
 fn assert_refused<T: std::fmt::Debug>(result: Result<T, WriteError>) {
     let error = result.unwrap_err();
-    assert_eq!(error.outcome(), Outcome::NotApplied);
+    assert!(matches!(error, WriteError::Refused { .. }), "{error:?}");
     assert!(error.to_string().contains("still runs application version 1"), "{error}");
+    assert!(error.to_string().contains("finish the upgrade"), "{error}");
+    assert!(!error.to_string().contains("run the version"), "{error}");
 }
 
 async fn length_at(old: &Replicated<Old>) -> usize {
@@ -144,6 +146,20 @@ async fn every_way_of_proposing_rejects_only_what_an_older_member_cannot_read() 
     assert_refused(rejected);
     assert_eq!(length_at(&old).await, 5);
     stop([raft, other.raft(), old.raft()]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_node_refuses_a_newer_client_as_an_upgraded_node_does() {
+    let ([new, other], old) = mixed_group(&Loopback::network());
+    // Only the older member has a listener.
+    let address = old.serve_clients("127.0.0.1:0", |_, _, _| true).unwrap();
+    let client = Client::connect([address]).await.unwrap();
+    let remote = client.group::<New>(GroupId::ZERO).with_timeout(PATIENCE);
+    assert_refused(remote.propose(urgent()).await);
+    assert_refused(remote.propose(NewCommand::Clear).await);
+    remote.propose(readable()).await.unwrap();
+    assert_eq!(length_at(&old).await, 1);
+    stop([new.raft(), other.raft(), old.raft()]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -44,7 +44,7 @@ pub(crate) fn run<H: Clone + Send + Sync + 'static>(service: Service<H>) -> Exit
         }
         let config = service.config(settings)?;
         match command {
-            check_config::NAME => check_config::run(&config),
+            check_config::NAME => check_config::run(&config, &service.own_settings),
             restore::RESTORE => restore::restore(name, service.restorer(), &config, arguments),
             recover::NAME => recover::run(name, &config, arguments),
             other => unreachable!("clap accepted the unknown command {other}"),

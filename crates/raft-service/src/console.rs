@@ -189,6 +189,8 @@ impl Console {
         let election_timeout = self.raft.config().election_timeout_min;
         let mut state = cluster_view(&group, &views, &self.version, election_timeout);
         state["service"] = json!(self.name);
+        // The page shows the ID as the `cluster` setting has it.
+        state["cluster"] = json!(self.raft.config().cluster.get().to_string());
         Ok(state)
     }
 

@@ -48,11 +48,11 @@ pub fn recovered_half(old: Identity, number: u64, now: u64) -> u64 {
     Sha1::digest(bytes).iter().take(8).fold(0, |half, byte| (half << 8) | u64::from(*byte))
 }
 
-/// How an operator writes a member's ID. The plan uses the same form as `raftctl member list`, so
+/// How an operator writes IDs. The plan uses the same form as `raftctl member list`, so
 /// that "member 10" never means node 16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IdFormat {
-    /// The form of a service's `id` setting.
+    /// The form of a service's `id` and `cluster` settings.
     Decimal,
     /// The form of `raftd` and etcd.
     Hexadecimal,
@@ -64,6 +64,14 @@ impl IdFormat {
         match self {
             Self::Decimal => node.get().to_string(),
             Self::Hexadecimal => format!("{:x}", node.get()),
+        }
+    }
+
+    /// Formats a cluster's ID.
+    fn cluster(self, cluster: ClusterId) -> String {
+        match self {
+            Self::Decimal => cluster.get().to_string(),
+            Self::Hexadecimal => cluster.to_string(),
         }
     }
 
@@ -80,6 +88,10 @@ impl IdFormat {
 
     /// Names a member and its cluster.
     fn owner_label(self, owner: Identity) -> String {
-        format!("member {} of cluster {}", self.format(owner.peer.node), owner.cluster)
+        format!(
+            "member {} of cluster {}",
+            self.format(owner.peer.node),
+            self.cluster(owner.cluster)
+        )
     }
 }

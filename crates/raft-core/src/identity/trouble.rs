@@ -215,6 +215,10 @@ impl Trouble {
     }
 }
 
+/// The remedy for a lost quorum. The operator of a service has a command for it, and other
+/// applications call the library.
+const RECOVER: &str = "run your service's recover command (or call force_new_cluster)";
+
 /// Describes the cause and the remedy in terms of the library's API.
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -238,7 +242,7 @@ impl fmt::Display for Trouble {
             Self::MajorityEmpty { empty, survivor, last } => write!(
                 f,
                 "quorum is lost because {} restarted with empty or replaced disks; reattach the \
-                 original disks, or call force_new_cluster on {survivor}; don't erase {survivor}, \
+                 original disks, or {RECOVER} on {survivor}; don't erase {survivor}, \
                  which has the most complete log (up to entry {last})",
                 listed(empty)
             ),
@@ -250,8 +254,8 @@ impl fmt::Display for Trouble {
             Self::SetBack { node } => write!(
                 f,
                 "{node} cannot vote because its disk was rolled back; the node will be readmitted \
-                 automatically if the other voters form a quorum; otherwise, call \
-                 force_new_cluster on the node with the most complete log"
+                 automatically if the other voters form a quorum; otherwise, {RECOVER} on \
+                 the node with the most complete log"
             ),
             Self::LostWrites { holder, last } => write!(
                 f,
@@ -263,7 +267,7 @@ impl fmt::Display for Trouble {
                 f,
                 "there is no leader, and this node is missing committed entries that {holder} has \
                  (up to entry {committed}); start or reconnect the other voters; if those voters' \
-                 disks were rolled back, call force_new_cluster on {holder}"
+                 disks were rolled back, {RECOVER} on {holder}"
             ),
             Self::OtherCluster { peer } => write!(
                 f,
@@ -366,9 +370,11 @@ impl ServerState {
     }
 
     /// Names the peer whose commit keeps this replica from campaigning, once an election would
-    /// usually be over.
+    /// usually be over. The wait starts at the last sign of a leader, because a replica that was
+    /// just admitted gets the leader's report before the leader's first entries.
     fn behind(&self) -> Option<Trouble> {
-        let since = self.heard_leader.unwrap_or(self.replica.founder.started_at);
+        let seen_at = self.replica.leader_seen_at;
+        let since = self.heard_leader.map_or(seen_at, |heard_at| heard_at.max(seen_at));
         let (committed, holder) = self.witness()?;
         (committed > self.log.last()
             && self.now.since(since) > 3 * self.config.election_timeout_max)

@@ -415,7 +415,9 @@ impl Follower {
             return;
         }
         mark!("leader-unreachable");
-        state.heard_leader = None;
+        if let Some(heard_at) = state.heard_leader.take() {
+            state.replica.saw_leader(heard_at);
+        }
         self.election_deadline = self.election_deadline.min(state.suspicion_deadline(peer));
     }
 

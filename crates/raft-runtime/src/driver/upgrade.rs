@@ -371,15 +371,27 @@ impl UpgradeGuard {
     }
 }
 
+/// Tells a caller that `member` is too old for a command or a query. `error` comes from decoding,
+/// and we leave out the remedy after its semicolon, which is meant for stored data.
+pub(crate) fn explain_older_member(
+    member: NodeId,
+    version: u32,
+    what: &str,
+    error: &str,
+) -> String {
+    let cause = error.split_once("; ").map_or(error, |(cause, _)| cause);
+    format!(
+        "{member} still runs application version {version} and cannot read this {what} ({cause}); \
+         finish the upgrade of all members, and then try again"
+    )
+}
+
 /// Passes an older member's rejections on to the callers. One rejection is final.
 fn reject_unreadable(batch: &[Arc<Candidate>], judge: NodeId, response: CheckResponse) {
     let version = response.version;
     for (candidate, verdict) in batch.iter().zip(response.verdicts) {
         if let Verdict::Unreadable { reason } = verdict {
-            let reason = format!(
-                "{judge} still runs application version {version} and cannot read this command \
-                 ({reason}); propose it after all members are upgraded"
-            );
+            let reason = explain_older_member(judge, version, "command", &reason);
             candidate.verdict.get_or_init(|| Verdict::Unreadable { reason });
         }
     }

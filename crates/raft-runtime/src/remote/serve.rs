@@ -309,7 +309,7 @@ async fn propose(
     } else if tag.serial - tag.answered > raft.session_window() {
         return Err(Failure::Overloaded);
     }
-    service.check(&command).map_err(Failure::Unreadable)?;
+    service.check(&command)?;
     raft.check_with_older_members(std::slice::from_ref(&command), raft.deadline()).await?;
     require_no_better_node(raft)?;
     let response = raft.submit(Payload::in_session(tag, command), Instant::now(), false).await?;

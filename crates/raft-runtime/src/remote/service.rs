@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::spawn_blocking;
 
 use crate::driver::registry::Typed;
+use crate::driver::upgrade::explain_older_member;
 use crate::feed::Position;
 use crate::handle::raft::{Consistency, Raft};
 use crate::remote::threads::run_application_code;
@@ -100,7 +101,7 @@ pub(super) trait Service: Send + Sync {
     fn handle(&self) -> &Raft;
     /// The parts of its calls, and those of its state.
     fn shapes(&self) -> [Shape; 2];
-    fn check(&self, command: &[u8]) -> Result<(), String>;
+    fn check(&self, command: &[u8]) -> Result<(), Failure>;
     /// Without a position, it reads the state as it is.
     fn query(&self, query: Bytes, at: At) -> Found<'_>;
     fn state(&self) -> Found<'_>;
@@ -120,8 +121,28 @@ pub(super) fn kind<H: Service + 'static>(replica: Typed) -> Option<Arc<dyn Servi
     Some(replica.downcast::<H>().ok()?)
 }
 
-fn read_query<H: Served>(bytes: &[u8]) -> Result<H::Query, Failure> {
-    run_application_code(|| format::<H>().read_limited(bytes)).map_err(Failure::Unreadable)
+/// Decodes a client's command or query. If the client runs a later version, a failure means that
+/// this node awaits its upgrade, so the client gets the same refusal as from an upgraded node.
+fn read_call<H: Served, T: Serialize + DeserializeOwned>(
+    raft: &Raft,
+    what: &str,
+    bytes: &[u8],
+) -> Result<T, Failure> {
+    format::<H>().read_limited(bytes).map_err(|error| {
+        if format::<H>().is_from_later_version(bytes) {
+            Failure::Refused(explain_older_member(raft.id(), H::VERSION, what, &error))
+        } else {
+            Failure::Unreadable(error)
+        }
+    })
+}
+
+fn check_command<H: Served>(raft: &Raft, bytes: &[u8]) -> Result<(), Failure> {
+    run_application_code(|| read_call::<H, H::Command>(raft, "command", bytes).map(drop))
+}
+
+fn read_query<H: Served>(raft: &Raft, bytes: &[u8]) -> Result<H::Query, Failure> {
+    run_application_code(|| read_call::<H, H::Query>(raft, "query", bytes))
 }
 
 impl<S: Queries> Service for Replicated<S> {
@@ -133,13 +154,13 @@ impl<S: Queries> Service for Replicated<S> {
         [shape::<Self>(), Shape::of::<S>().0]
     }
 
-    fn check(&self, command: &[u8]) -> Result<(), String> {
-        run_application_code(|| format::<Self>().read_limited::<S::Command>(command).map(drop))
+    fn check(&self, command: &[u8]) -> Result<(), Failure> {
+        check_command::<Self>(self.raft(), command)
     }
 
     fn query(&self, query: Bytes, at: At) -> Found<'_> {
         Box::pin(async move {
-            let query = read_query::<Self>(&query)?;
+            let query = read_query::<Self>(self.raft(), &query)?;
             let look = move |state: &S| state.query(query);
             let (position, found) = match at {
                 At::Present(limit) => {
@@ -177,13 +198,13 @@ impl<D: DatabaseQueries> Service for ReplicatedDatabase<D> {
         [shape::<Self>(), Shape::default()]
     }
 
-    fn check(&self, command: &[u8]) -> Result<(), String> {
-        run_application_code(|| format::<Self>().read_limited::<D::Command>(command).map(drop))
+    fn check(&self, command: &[u8]) -> Result<(), Failure> {
+        check_command::<Self>(self.raft(), command)
     }
 
     fn query(&self, query: Bytes, at: At) -> Found<'_> {
         Box::pin(async move {
-            let query = read_query::<Self>(&query)?;
+            let query = read_query::<Self>(self.raft(), &query)?;
             let look = move |view| format::<Self>().write_answer(D::query(view, query));
             Ok(match at {
                 At::Present(limit) => (

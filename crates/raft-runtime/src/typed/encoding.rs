@@ -228,6 +228,12 @@ impl Format {
         self.dropping_below(0).refuse_loss(Named::new(version, written, value, all))
     }
 
+    /// Whether a later application version wrote these bytes. Only [`Encoding::Named`] records it.
+    pub(crate) fn is_from_later_version(self, bytes: &[u8]) -> bool {
+        self.encoding == Encoding::Named
+            && named_head(bytes).is_ok_and(|(version, ..)| version > self.version)
+    }
+
     /// Decodes an answer at a remote client. The node may be later, and have more fields.
     pub(crate) fn read_reply<A: Serialize + DeserializeOwned>(
         self,

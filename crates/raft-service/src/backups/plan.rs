@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_archive::Tail;
-use raft_runtime::{Builder, EntryId, Founding, Raft, RaftConfig};
+use raft_runtime::{Builder, EntryId, Founding, Halted, Raft, RaftConfig, Trouble};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -118,10 +118,7 @@ impl Backups {
 
     /// Returns why this empty node doesn't bootstrap a group, if the backups are the reason.
     pub fn objection(&self) -> Option<String> {
-        match self.node.scheduler.as_ref()?.first_start() {
-            FirstStart::Refused(objection) => Some(objection),
-            FirstStart::Unknown | FirstStart::Allowed => None,
-        }
+        objection(&self.node.raft, self.node.scheduler.as_ref()?)
     }
 
     /// Adds the metrics of the backups. They have `raftd`'s names, so the same alerts apply.
@@ -147,10 +144,19 @@ impl Backups {
 
     /// Stores the last writes, and shuts down the node. Call this instead of [`Raft::shutdown`].
     ///
-    /// If the backup location doesn't respond within 10 seconds, this gives up and logs a warning.
+    /// This waits for the backup location up to 10 seconds before the node stops and 10 seconds
+    /// afterward, and it logs a warning if it gives up.
     pub async fn shut_down_node(&self) {
         let mut routine = std::mem::take(&mut *self.routine.lock());
         routine.shutdown().await;
+        // The remaining members have every write of a removed node, and they back the writes up.
+        if was_removed(&self.node.raft).await {
+            if self.node.scheduler.is_some() {
+                driver::finish(&self.node, Exit::Abrupt).await;
+            }
+            self.node.raft.shutdown().await;
+            return;
+        }
         // Only a running leader can take a full backup, which the last writes may depend on. But a
         // running node also accepts more writes, so those are stored after it has stopped.
         let (node, recorded) = (&self.node, self.node.last_recorded());
@@ -165,21 +171,33 @@ impl Backups {
     }
 }
 
+/// Returns the scheduler's objection if the node is waiting to bootstrap. A node that knows of a
+/// peer with data wouldn't bootstrap anyway, and it must be readmitted instead of restored.
+fn objection(raft: &Raft, scheduler: &Scheduler) -> Option<String> {
+    let is_waiting = |trouble: &Trouble| matches!(trouble, Trouble::WaitingForFounders { .. });
+    match scheduler.first_start() {
+        FirstStart::Refused(objection) if raft.troubles().iter().any(is_waiting) => Some(objection),
+        FirstStart::Refused(_) | FirstStart::Unknown | FirstStart::Allowed => None,
+    }
+}
+
+async fn was_removed(raft: &Raft) -> bool {
+    raft.stop_reason().is_some() && matches!(raft.stopped().await, Err(Halted::Removed))
+}
+
 /// Lets the node bootstrap once it's clear that this can't abandon the data of an earlier group.
 async fn permit_bootstrap(node: Arc<Node>, scheduler: Arc<Scheduler>) {
     // A node that was restored has data, and the backups are the reason for that.
     if node.raft.status_now().await.is_some_and(|status| status.last != EntryId::ZERO) {
         return node.raft.allow_founding();
     }
-    // The first message waits, because a node that only lost its own disk finds a leader quickly.
     let log_objections = async {
-        let mut logged = FirstStart::Unknown;
+        let mut logged = None;
         loop {
             sleep(LOOK_INTERVAL).await;
-            let current = scheduler.first_start();
-            if let FirstStart::Refused(objection) = &current
+            let current = objection(&node.raft, &scheduler);
+            if let Some(objection) = &current
                 && current != logged
-                && node.raft.leader().is_none()
             {
                 tracing::error!("{objection}");
                 logged = current;

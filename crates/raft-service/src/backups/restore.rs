@@ -80,6 +80,8 @@ pub struct Restored {
     pub index: u64,
     /// Where the state came from: the file, or the time and the backup series.
     pub origin: String,
+    /// The backup series that `index` refers to, or `None` if the state came from a file.
+    pub series: Option<String>,
     /// What the operator should know about the result.
     pub notes: Vec<String>,
 }
@@ -335,7 +337,7 @@ impl Source {
 fn load_file(path: &Path, state: &mut Replayer<'_>) -> Result<Restored, String> {
     let loaded = File::open(path).and_then(|mut file| state.load(&mut file));
     let index = loaded.map_err(|error| error.to_string())?.cast_unsigned();
-    Ok(Restored { index, origin: path.display().to_string(), notes: Vec::new() })
+    Ok(Restored { index, origin: path.display().to_string(), series: None, notes: Vec::new() })
 }
 
 /// Replaces a result with the reason why the application can't use the backups, if there is one.
@@ -352,6 +354,7 @@ fn describe(point: &Point, series: &History, replayed: Replayed) -> Restored {
     Restored {
         index: replayed.at.index,
         origin: format!("{} in backup series {}", format_time(replayed.at.millis), series.name()),
+        series: Some(series.name().to_owned()),
         notes: point.notes(series, &replayed),
     }
 }

@@ -10,6 +10,7 @@ use clap::Command;
 use raft_runtime::ClusterId;
 
 use crate::config::Config;
+use crate::config::table::Setting;
 use crate::error::ServiceError;
 use crate::monitoring::expiry_warnings;
 
@@ -19,12 +20,15 @@ pub(super) fn command() -> Command {
     Command::new(NAME).about("Check the settings and certificates without starting the node")
 }
 
-/// Prints each given setting with its source, followed by any warnings.
-pub(super) fn run(config: &Config) -> Result<ExitCode, ServiceError> {
+/// Prints each given setting with its source, followed by any warnings. The values of the
+/// `application`'s own settings are hidden, because we can't tell which of them are secrets.
+pub(super) fn run(config: &Config, application: &[Setting]) -> Result<ExitCode, ServiceError> {
     config.check_files()?;
     let (settings, mut out) = (&config.settings, String::new());
     for name in settings.names() {
         if let Some((value, origin)) = settings.get(name).zip(settings.origin(name)) {
+            let is_hidden = application.iter().any(|row| row.name == name);
+            let value = if is_hidden { "(hidden)" } else { value };
             // Writing into a string cannot fail.
             _ = writeln!(out, "{name} = {value}  # {origin}");
         }

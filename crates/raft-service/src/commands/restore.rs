@@ -76,12 +76,10 @@ pub(super) fn restore(
 ) -> Result<ExitCode, ServiceError> {
     let source = source(&config.settings, arguments)?;
     let result = renamed(restorer, arguments).restore(&source, &config.raft, &config.data_dir)?;
-    let others = match source {
-        _ if config.raft.initial_members().len() == 1 => String::new(),
-        Source::File(_) => "restore the other members from the same file, then ".to_owned(),
-        Source::Point(_) => {
-            format!("restore the other members with --to-index {}, then ", result.index)
-        }
+    let others = if config.raft.initial_members().len() == 1 {
+        String::new()
+    } else {
+        format!("restore the other members with {}, then ", same_state(arguments, &result))
     };
     print(&format!(
         "{}into       {}\nnext       {others}run {program} serve with the same settings\n",
@@ -89,6 +87,19 @@ pub(super) fn restore(
         config.data_dir.display(),
     ))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the arguments that restore exactly the same state on another member.
+fn same_state(arguments: &ArgMatches, result: &Restored) -> String {
+    let given = |name: &str| Some(arguments.get_raw(name)?.next()?.to_string_lossy().into_owned());
+    let mut words = Vec::from_iter(given("source"));
+    if let Some(series) = &result.series {
+        words.push(format!("--history {series} --to-index {}", result.index));
+    }
+    for flag in ["identity", "application"] {
+        words.extend(given(flag).map(|value| format!("--{flag} {value}")));
+    }
+    words.join(" ")
 }
 
 /// Needs none of a node's settings, so it can run on any machine.
@@ -141,11 +152,32 @@ fn source(settings: &Settings, arguments: &ArgMatches) -> Result<Source, Service
     }))
 }
 
-fn describe(verb: &str, Restored { index, origin, notes }: &Restored) -> String {
+fn describe(verb: &str, Restored { index, origin, notes, .. }: &Restored) -> String {
     let mut text = format!("{verb:<10} the state at index {index}, from {origin}\n");
     for note in notes {
         // Writing into a string cannot fail.
         _ = writeln!(text, "note       {note}");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn advice(line: &str, series: Option<&str>) -> String {
+        let arguments = restore_command().get_matches_from(line.split(' '));
+        let series = series.map(str::to_owned);
+        let result = Restored { index: 1059, origin: String::new(), series, notes: Vec::new() };
+        same_state(&arguments, &result)
+    }
+
+    #[test]
+    fn the_advice_for_the_other_members_has_every_argument_that_they_need() {
+        assert_eq!(advice("restore", Some("a")), "--history a --to-index 1059");
+        let line = "restore old --history a --to-time 2026-03-01T12:00:00Z --identity key.txt";
+        assert_eq!(advice(line, Some("a")), "old --history a --to-index 1059 --identity key.txt");
+        let line = "restore stock.backup --application shop";
+        assert_eq!(advice(line, None), "stock.backup --application shop");
+    }
 }

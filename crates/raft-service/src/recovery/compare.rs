@@ -268,7 +268,8 @@ fn reports_refused(ids: IdFormat, evidence: &Evidence<'_>) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     for (place, (file, report)) in brought.iter().enumerate() {
         if report.owner.cluster != own.owner.cluster {
-            let (theirs, ours) = (report.owner.cluster, own.owner.cluster);
+            let (theirs, ours) =
+                (ids.cluster(report.owner.cluster), ids.cluster(own.owner.cluster));
             let node = ids.format(report.node());
             refusals.push(refusal(
                 "other-cluster",

@@ -23,7 +23,7 @@ pub fn describe(
         // Writing into a string cannot fail.
         _ = writeln!(out, "{text}");
     };
-    line(format!("cluster    {}", own.owner.cluster));
+    line(format!("cluster    {}", ids.cluster(own.owner.cluster)));
     line(format!("logs       {}  {}", "here", summarize(own, log, ids)));
     for ((file, report), shared) in brought.iter().zip(&found.shared) {
         let summary = match (&report.log, shared) {

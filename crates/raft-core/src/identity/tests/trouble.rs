@@ -48,6 +48,17 @@ fn a_replica_is_behind_if_it_lacks_a_commit_for_more_than_three_timeouts() {
 }
 
 #[test]
+fn the_report_of_a_leader_restarts_the_wait_before_a_replica_is_behind() {
+    let mut state = member();
+    state.at_millis(5000);
+    let ahead = Report { committed: at(6, 1), last: at(6, 1), ..member().report() };
+    state.hears(peer(2), &Report { offer: Some(Offer::default()), ..ahead });
+    let is_behind =
+        |millis| matches!(state.at_millis(millis).troubles(false)[..], [Trouble::Behind { .. }]);
+    assert_eq!([5000, 8000, 8100].map(is_behind), [false, false, true]);
+}
+
+#[test]
 fn voters_are_lost_with_disks_that_are_empty_restored_or_replaced() {
     let are_lost = |mut state: ServerState, report: Report| {
         (2..=3).for_each(|id| _ = state.is_answered(new_disk(id), &report));
@@ -74,7 +85,7 @@ fn an_empty_member_names_the_other_empty_ones_and_the_survivor() {
     state.hears(peer(3), &founder().report());
     let text = state.troubles(false)[0].to_string();
     assert!(text.starts_with("quorum is lost because n1, n3 restarted"), "{text}");
-    assert!(text.contains("force_new_cluster on n2;"), "{text}");
+    assert!(text.contains("recover command (or call force_new_cluster) on n2;"), "{text}");
 }
 
 #[test]
