@@ -26,7 +26,7 @@ use crate::conditions::Conditions;
 use crate::error::BenchError;
 use crate::generator::{Generator, Pace, Request};
 use crate::implementation::Peers;
-use crate::members::{Members, Setup};
+use crate::members::{ETCD, Members, Setup};
 use crate::progress::log_progress;
 use crate::report::{Figure, Report, Target};
 use crate::statistics::ratio;
@@ -235,11 +235,20 @@ async fn killed(
     Ok(vec![("a new member is killed halfway, until it has caught up", "s", took)])
 }
 
+/// A few puts per second.
+const TRICKLE_BYTES_PER_SECOND: u32 = 128 << 10;
+
 async fn join(members: &mut Members, writer: &Writer, store: u64) -> Result<Found, BenchError> {
     // Otherwise the newest snapshot would have only a part of the store.
     writer.overwrite(store, store / 2, None).await?;
     let (id, place) = members.add_learner(0).await?;
-    let alone = caught_up(members, 0, place).await?;
+    let joining = caught_up(members, 0, place);
+    // A new etcd member that has installed a snapshot doesn't serve until it applies another entry.
+    let alone = if members.name == ETCD {
+        writer.beside(store, TRICKLE_BYTES_PER_SECOND, joining).await?
+    } else {
+        joining.await?
+    };
     members.remove_last(0, id).await?;
     log_progress(&format!("{}: {alone:.0} s without writes", members.name));
     let (before, mut written) = (loopback_bytes()?, writer.written_bytes());
