@@ -312,6 +312,13 @@ impl TcpTransport {
         assert!(self.running.set(local).is_ok(), "a transport can be started only once");
     }
 
+    /// A peer may have just begun to dial this node's previous machine, which doesn't respond. It
+    /// tries again, and looks up the name again, only after that attempt has timed out.
+    fn reconnect_time_between_machines(&self) -> Duration {
+        let attempt = self.config.handshake_time_max.saturating_add(self.config.redial_max);
+        attempt.saturating_add(CONNECT_TIME).min(RECONNECT_TIME_MAX)
+    }
+
     fn running(&self) -> Option<&Arc<LocalNode>> {
         self.running.get().filter(|local| !local.is_stopped.load(Ordering::Relaxed))
     }
@@ -435,7 +442,13 @@ impl Transport for TcpTransport {
     }
 
     fn reconnect_time(&self) -> Duration {
-        self.config.redial_max.saturating_add(CONNECT_TIME).min(RECONNECT_TIME_MAX)
+        let listen = self.config.listen.parse::<SocketAddr>();
+        if listen.is_ok_and(|address| address.ip().is_loopback()) {
+            // On loopback, an attempt to connect to a node that is down fails at once.
+            self.config.redial_max.saturating_add(CONNECT_TIME).min(RECONNECT_TIME_MAX)
+        } else {
+            self.reconnect_time_between_machines()
+        }
     }
 
     fn set_application_version(&self, version: u32) {

@@ -181,7 +181,7 @@ impl Transport for RpcTransport {
     }
 
     fn reconnect_time(&self) -> Duration {
-        self.node.reconnect_time()
+        self.node.reconnect_time_between_machines()
     }
 
     fn set_application_version(&self, version: u32) {

@@ -36,7 +36,7 @@ impl GroupHost {
     ///
     /// Before the group bootstraps, its members ask each other whether it already exists (see
     /// [`with_founding`](crate::RaftConfig::with_founding)). This keeps a node that has lost its
-    /// disk from bootstrapping the group a second time.
+    /// disk from bootstrapping the group a second time, but only if another listed member has data.
     ///
     /// # Errors
     ///
