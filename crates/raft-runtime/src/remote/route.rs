@@ -116,7 +116,10 @@ impl<'a> Attempts<'a> {
     pub(super) fn has_tried_all(&self) -> bool {
         let nodes = self.route.cluster.nodes();
         let has_failed = |node| self.failures.iter().any(|(failed, _)| Arc::ptr_eq(failed, node));
-        nodes.iter().all(has_failed) && self.count > nodes.len()
+        // Behind a load balancer, the client may not have reached every node that it has heard of.
+        let connections = nodes.iter().filter_map(|node| node.present());
+        let named = connections.map(|connection| connection.welcome.nodes.len()).max();
+        nodes.iter().all(has_failed) && self.count > nodes.len() && Some(nodes.len()) >= named
     }
 
     pub(super) fn has_seen(&self, failure: &Failure) -> bool {
