@@ -59,6 +59,23 @@ pub(crate) fn run<H: Clone + Send + Sync + 'static>(service: Service<H>) -> Exit
     })
 }
 
+fn commands() -> [Command; 5] {
+    [
+        serve::command(),
+        check_config::command(),
+        restore::restore_command(),
+        restore::verify_command(),
+        recover::command(),
+    ]
+}
+
+/// Whether a setting with this name would collide with an argument of a command.
+pub(crate) fn is_argument(name: &str) -> bool {
+    let flag = name.replace('_', "-");
+    let collides = |argument: &Arg| argument.get_id() == name || argument.get_long() == Some(&flag);
+    commands().iter().any(|command| command.get_arguments().any(collides))
+}
+
 fn command_line<H>(service: &Service<H>) -> Command {
     let prefix = variable_prefix(service.name);
     let sources = format!(
@@ -72,19 +89,12 @@ fn command_line<H>(service: &Service<H>) -> Command {
     let mut flags = vec![file.help("File with one setting per line, written as name = value")];
     let rows = table::all(&service.own_settings).into_iter();
     flags.extend(rows.map(|(heading, row)| flag(row).help_heading(heading)));
-    let commands = [
-        serve::command(),
-        check_config::command(),
-        restore::restore_command(),
-        restore::verify_command(),
-        recover::command(),
-    ];
     Command::new(service.name)
         .version(service.version)
         .subcommand_required(true)
         .arg_required_else_help(true)
         .args_override_self(true)
-        .subcommands(commands.map(|command| command.args(&flags).after_help(&sources)))
+        .subcommands(commands().map(|command| command.args(&flags).after_help(&sources)))
         .after_help(sources)
 }
 

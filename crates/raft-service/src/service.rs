@@ -173,9 +173,10 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
     ///
     /// # Panics
     ///
-    /// Panics if a setting with this name already exists.
+    /// Panics if a setting or an argument of a command already has this name.
     pub fn with_setting(mut self, name: &'static str, help: &'static str) -> Self {
         assert!(self.settings().names().all(|known| known != name), "{name} is already a setting");
+        assert!(!crate::commands::is_argument(name), "{name} is already an argument of a command");
         self.own_settings.push(table::setting(name, "VALUE", help));
         self
     }

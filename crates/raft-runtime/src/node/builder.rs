@@ -150,7 +150,12 @@ impl Builder {
     ///
     /// If you only need the commands, use the change feed instead. A slow consumer of the feed
     /// doesn't delay writes, but a slow observer does.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node already has an observer, as a service with continuous backups does.
     pub fn observer(mut self, observer: Arc<dyn Observer>) -> Self {
+        assert!(self.observer.is_none(), "a node can have only one observer");
         self.observer = Some(observer);
         self
     }
