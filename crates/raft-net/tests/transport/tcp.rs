@@ -205,8 +205,7 @@ async fn a_peer_that_answers_no_ping_is_given_up() {
 
 #[test]
 fn the_time_to_reconnect_between_machines_includes_an_attempt_that_times_out() {
-    let time =
-        |listen: &str| TcpTransport::new(TcpConfig::listening(listen.to_owned())).reconnect_time();
+    let time = |listen: &str| TcpTransport::new(TcpConfig::listening(listen)).reconnect_time();
     let TcpConfig { handshake_time_max, redial_max, .. } = TcpConfig::default();
     assert!(time("0.0.0.0:7000") > handshake_time_max + redial_max);
     assert!(time("127.0.0.1:7000") < handshake_time_max);
