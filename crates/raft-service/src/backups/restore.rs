@@ -104,7 +104,7 @@ pub enum RestoreError {
          --cluster, so that old members and clients cannot connect to it"
     )]
     SameCluster,
-    /// The configuration is that of a node that joins a running group.
+    /// The configuration tells this node to join a running group.
     #[error(
         "a restore creates a new group, so this node must be one of its initial members; a node \
          that joins later starts with an empty data directory instead"

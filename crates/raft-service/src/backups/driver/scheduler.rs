@@ -45,7 +45,7 @@ pub struct Counts {
     pub failures: u64,
     /// Full backups that this member has written and verified.
     pub full_backups: u64,
-    /// Those of the full backups that made up for a gap in the backed-up log.
+    /// The full backups that were taken because the backed-up log had a gap.
     pub gaps: u64,
 }
 
