@@ -1,9 +1,10 @@
 //! Checks of the heartbeat rounds by which leaders know that they still lead (thesis §6.4).
 //!
 //! * A read without a lease is answered after a quorum answered a round that was begun later.
-//! * With lease reads on, a node that answered a round votes for no other node than the leader of
-//!   that round for as long as a lease may last, even if it restarts in the meantime (thesis
-//!   §6.4.1). A leader that campaigns in a later term has given up its own lease.
+//! * With lease reads on, a node that acknowledges a round promises not to help replace its leader.
+//!   For as long as a lease may last, the node votes for no other node in a later term, even if it
+//!   restarts in the meantime (thesis §6.4.1). It may vote for the same leader, because a leader
+//!   that campaigns again has given up its own lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,11 +22,18 @@ pub(super) struct Rounds {
     sent: BTreeMap<(Term, Round), u64>,
     /// The newest round of a term that a node answered.
     answered: BTreeMap<(Term, NodeId), Round>,
-    /// For each node: when the newest round that it answered, of any term, was sent, and by which
-    /// leader.
-    bound: BTreeMap<NodeId, (u64, NodeId)>,
+    /// Each node's promise for the most recently started round that it acknowledged, of any term.
+    promises: BTreeMap<NodeId, Promise>,
     /// Nodes that campaigned because their leader sent `TimeoutNow`.
     transfer_targets: BTreeSet<(Term, NodeId)>,
+}
+
+/// What a node promises by acknowledging a round. Promises are ordered by the start of their round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Promise {
+    since: u64,
+    term: Term,
+    leader: NodeId,
 }
 
 const FIRST: Round = Round::new(0);
@@ -45,15 +53,16 @@ impl Rounds {
     fn answers(&mut self, node: NodeId, leader: NodeId, term: Term, round: Round) {
         let newest = self.answered.entry((term, node)).or_insert(round);
         *newest = round.max(*newest);
-        if let Some(sent) = self.sent.get(&(term, round)) {
-            let bound = self.bound.entry(node).or_insert((*sent, leader));
-            *bound = (*bound).max((*sent, leader));
+        if let Some(&since) = self.sent.get(&(term, round)) {
+            let promise = Promise { since, term, leader };
+            let latest = self.promises.entry(node).or_insert(promise);
+            *latest = promise.max(*latest);
         }
     }
 
     /// Releases a node from its promise, because its new disk has promised nothing.
     pub(super) fn forget(&mut self, node: NodeId) {
-        self.bound.remove(&node);
+        self.promises.remove(&node);
     }
 }
 
@@ -98,19 +107,21 @@ impl Oracle {
 
     /// Checks that no lease forbids `node` to vote for `to`.
     fn check_no_lease_binds(&self, node: NodeId, to: NodeId, term: Term) -> Check {
-        let (Some(lease), Some((since, leader))) =
-            (self.rounds.lease_ns, self.rounds.bound.get(&node))
+        let (Some(lease), Some(promise)) = (self.rounds.lease_ns, self.rounds.promises.get(&node))
         else {
             return Ok(());
         };
-        // A vote of a slow node may leave after it answered the leader that it elected.
-        if *leader == to || self.now >= since + lease || self.leaders.get(&term) == Some(&to) {
+        // A vote waits for the disk, but an acknowledgment doesn't. A node with a slow disk can
+        // therefore acknowledge the winner of an election before its vote for a loser leaves. That
+        // vote can't replace the leader, because a term has only one leader.
+        let could_replace_leader = term > promise.term && to != promise.leader;
+        if !could_replace_leader || self.now >= promise.since + lease {
             return Ok(());
         }
         let text = format!(
             "{node} votes for {to} in term {term} only {} ns after the start of a heartbeat round \
              that it acknowledged, but the leader's lease lasts {lease} ns",
-            self.now - since
+            self.now - promise.since
         );
         Err(Failure::on_node("promise of a lease (thesis §6.4.1)", node, text))
     }

@@ -38,6 +38,15 @@ fn message(from: u64, to: u64, term: u64, body: Body) -> Message {
     Message { from, to: node(to), term: Term::new(term), epoch: Epoch::ZERO, body }
 }
 
+fn heartbeat() -> Body {
+    Body::AppendEntries(AppendEntries {
+        slice: LogSlice::empty(EntryId::ZERO),
+        leader_commit: Index::ZERO,
+        round: Round::ZERO,
+        broadcast_time: Duration::ZERO,
+    })
+}
+
 /// What a restart reads from a disk with these entries of term 1 and no vote.
 fn restored(entries: &[Entry]) -> Restored {
     let last = entries.last().map_or(EntryId::ZERO, |entry| entry.id);
@@ -99,22 +108,36 @@ fn promises_that_leave_early_are_noticed() {
     oracle.check_sent(&message(2, 1, 4, matched(1)), None).expect("that is durable");
 }
 
+/// n3 acknowledges n1's heartbeat in term 4, and then its vote for another node leaves.
+#[test]
+fn only_a_vote_that_could_replace_the_leader_breaks_a_lease() {
+    const LEASE_NS: u64 = 1000;
+    let vote = |candidate, term, now| {
+        let mut oracle = oracle(3);
+        oracle.has_leases(LEASE_NS);
+        oracle.leaders.insert(Term::new(4), node(1));
+        oracle.track_rounds(&message(1, 3, 4, heartbeat())).expect("a heartbeat");
+        let result = AppendResult::Matched { match_index: Index::ZERO, accepted: Index::ZERO };
+        let response = AppendEntriesResponse { round: Round::ZERO, result, has_room: true };
+        let response = message(3, 1, 4, Body::AppendEntriesResponse(response));
+        oracle.track_rounds(&response).expect("an acknowledgment");
+        oracle.now = now;
+        let granted = Body::RequestVoteResponse(RequestVoteResponse { granted: true });
+        oracle.track_rounds(&message(3, candidate, term, granted))
+    };
+    assert_fails(vote(2, 5, LEASE_NS - 1), "promise of a lease (thesis §6.4.1)");
+    vote(2, 5, LEASE_NS).expect("the lease has expired");
+    vote(1, 5, 0).expect("the leader has given up its lease");
+    vote(2, 4, 0).expect("n1 has already won this term");
+    vote(2, 3, 0).expect("the election of an earlier term is over");
+}
+
 /// A node that appends in a term it was not seen to lead.
 #[test]
 fn a_leader_without_an_election_is_noticed() {
     let mut oracle = oracle(3);
     oracle.check_write(node(1), &write_of(4, Some(1), vec![])).expect("a write");
-    let slice = LogSlice::empty(EntryId::ZERO);
-    let body = AppendEntries {
-        slice,
-        leader_commit: Index::ZERO,
-        round: Round::ZERO,
-        broadcast_time: Duration::ZERO,
-    };
-    assert_fails(
-        oracle.check_sent(&message(1, 2, 4, Body::AppendEntries(body)), None),
-        "election safety",
-    );
+    assert_fails(oracle.check_sent(&message(1, 2, 4, heartbeat()), None), "election safety");
 }
 
 /// One id for two payloads, or after two different entries; bytes a disk made up.
