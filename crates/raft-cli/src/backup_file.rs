@@ -1,4 +1,4 @@
-//! Reads the summary of a backup file, which is raftd's, a service's, or a database of etcd.
+//! Reads the summary of a backup file: a raftd backup, a service's backup, or an etcd database.
 
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};

@@ -206,7 +206,7 @@ impl Client {
         self.until_accepted(&TimeBudget::new(self), Effect::Read, connected).await
     }
 
-    /// Tries one endpoint after the other, for as long as the call has certainly had no effect.
+    /// Tries each endpoint in turn, as long as the call is known to have had no effect.
     async fn until_accepted<T>(
         &self,
         budget: &TimeBudget,

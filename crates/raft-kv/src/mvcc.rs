@@ -86,7 +86,7 @@ pub(crate) struct Mvcc {
     pub(crate) held: Option<Arc<Held>>,
     pub(crate) stored: Stored,
     offer: Option<Offer>,
-    /// The bytes of the large values that are in their versions.
+    /// The total size of the large values that are still in memory, inside their versions.
     movable_bytes: u64,
 }
 

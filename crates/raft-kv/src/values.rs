@@ -130,7 +130,7 @@ const SHARD_BYTES: u64 = 32 << 20;
 /// With so many unwritten bytes a write is due, unless the cache or the disk is small.
 const BATCH_BYTES: u64 = 32 << 20;
 
-/// Each write makes a file, so even without a cache a write waits for this many bytes.
+/// Each write creates a file, so even without a cache, a write waits for this many bytes.
 const BATCH_BYTES_MIN: u64 = 1 << 20;
 
 /// So many bytes are written at once, which is one file.

@@ -256,8 +256,8 @@ impl Requests {
     }
 }
 
-/// Like [`Chunk::verify`], but with the checksum instructions of the CPU, because the thread that
-/// runs a fetch also handles messages.
+/// Like [`Chunk::verify`], but uses the CPU's checksum instructions, because the thread that runs a
+/// fetch also handles messages.
 fn is_intact(chunk: &Chunk) -> bool {
     crc32_iscsi(&chunk.bytes) == chunk.checksum.get()
 }

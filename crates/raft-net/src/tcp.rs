@@ -312,8 +312,8 @@ impl TcpTransport {
         assert!(self.running.set(local).is_ok(), "a transport can be started only once");
     }
 
-    /// A peer may have just begun to dial this node's previous machine, which doesn't respond. It
-    /// tries again, and looks up the name again, only after that attempt has timed out.
+    /// A peer may have just started dialing this node's previous machine, which doesn't respond.
+    /// The peer resolves the name and dials again only after that attempt has timed out.
     fn reconnect_time_between_machines(&self) -> Duration {
         let attempt = self.config.handshake_time_max.saturating_add(self.config.redial_max);
         attempt.saturating_add(CONNECT_TIME).min(RECONNECT_TIME_MAX)
@@ -325,10 +325,11 @@ impl TcpTransport {
 }
 
 /// The time that we allow a peer for connecting once its backoff has ended. If this machine was
-/// down, the peer's operating system takes a second to repeat its first packet.
+/// down, the peer's operating system takes a second to retransmit its first packet.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 
-/// A long backoff must not make the first requests to a new group time out.
+/// Caps the reconnect time, so that a long backoff doesn't make the first requests to a new group
+/// time out.
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(4);
 
 impl Transport for TcpTransport {
@@ -444,7 +445,8 @@ impl Transport for TcpTransport {
     fn reconnect_time(&self) -> Duration {
         let listen = self.config.listen.parse::<SocketAddr>();
         if listen.is_ok_and(|address| address.ip().is_loopback()) {
-            // On loopback, an attempt to connect to a node that is down fails at once.
+            // On loopback, dialing a stopped node fails immediately, so no peer is stuck waiting
+            // for an earlier attempt to time out.
             self.config.redial_max.saturating_add(CONNECT_TIME).min(RECONNECT_TIME_MAX)
         } else {
             self.reconnect_time_between_machines()

@@ -115,8 +115,8 @@ pub trait Transport: Send + Sync + 'static {
         false
     }
 
-    /// Returns how long it can take until a running peer connects to this node after it starts.
-    /// This is called before [`start`](Self::start). The default is 1 second.
+    /// Returns how long a running peer may take to connect to this node after the node starts. This
+    /// is called before [`start`](Self::start). The default is 1 second.
     ///
     /// A node with an empty disk waits this long before it bootstraps a group, in case its group
     /// already exists. See [`with_bootstrap_delay`](raft_core::RaftConfig::with_bootstrap_delay).

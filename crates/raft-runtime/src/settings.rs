@@ -93,7 +93,8 @@ impl Settings {
         SETTINGS.iter().map(|(name, allowed, _)| (*name, *allowed))
     }
 
-    /// Returns the names of the library's settings, followed by those of the application.
+    /// Returns the names of all settings: first the library's, and then the ones that you declared
+    /// with [`with_own`](Self::with_own).
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         Self::described().map(|(name, _)| name).chain(self.own.iter().copied())
     }

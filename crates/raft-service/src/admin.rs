@@ -93,7 +93,7 @@ pub struct AdminPort {
 pub enum AdminError {
     /// The list of administrators is empty, or has an empty name.
     #[error(
-        "the administration port needs the name in each administrator's certificate, such as alice"
+        "the administration port needs a list of administrators' certificate names, such as alice"
     )]
     NoNames,
     /// The TLS settings don't authenticate both sides.
@@ -121,7 +121,7 @@ struct Node {
     raft: Raft,
     console: Arc<Console>,
     contacts: Contacts,
-    /// Has a permit for each further backup that may be sent.
+    /// Limits the number of concurrent backup downloads.
     downloads: Arc<Semaphore>,
     start_settings: StartSettings,
 }

@@ -61,8 +61,8 @@ pub(crate) struct ClientPort {
 impl ClientPort {
     /// Returns a check that a caller's name must pass before the application sees it.
     ///
-    /// An application takes a caller without a name for one on a port without TLS, and may trust
-    /// it. A certificate that has no name must not get that trust.
+    /// An application assumes that a caller without a name came through a port without TLS, and may
+    /// trust it. A certificate that has no name must not get that trust.
     pub(crate) fn name_check(&self) -> fn(Option<&str>) -> bool {
         match self.protection.tls() {
             Some(_) => |name| name.is_some(),
@@ -176,7 +176,7 @@ fn raft(values: &mut Values<'_>, settings: Settings) -> Option<RaftConfig> {
     let settings = if values.text("id").is_some() {
         settings
     } else {
-        values.problems.push("id is required; give each node its own number from 1 up".into());
+        values.problems.push("id is required; give each node a unique positive number".into());
         // With a placeholder, the remaining settings are still checked.
         settings.value("", "id", "1")
     };

@@ -53,7 +53,7 @@ use crate::members::describe_group;
 /// The topic under which members ask each other for their views.
 const VIEW_TOPIC: &str = "raft-service/view";
 
-/// A member that needs longer is shown as unreachable, so that it doesn't delay the others.
+/// A member that takes longer is shown as unreachable, so that it doesn't delay the others.
 pub const VIEW_TIME_MAX: Duration = Duration::from_millis(700);
 
 /// How long the state of the cluster is reused.

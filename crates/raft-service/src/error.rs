@@ -53,7 +53,7 @@ pub enum ServiceError {
     /// A backup can't be restored, or an earlier restore hasn't finished.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// The operating system failed a request, such as opening a port or a file.
+    /// An I/O operation failed, such as opening a port or a file.
     #[error("{what}")]
     Io {
         /// What could not be done.
@@ -77,7 +77,7 @@ pub enum ServiceError {
     #[error("{0}")]
     Halted(String),
     /// A background task failed or panicked, so the node was shut down.
-    #[error("a task of the service failed")]
+    #[error("a background task failed")]
     Task(#[source] BoxError),
 }
 

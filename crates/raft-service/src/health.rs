@@ -10,7 +10,7 @@ use std::time::Duration;
 use raft_runtime::placement::{Condition, MoveReason};
 use raft_runtime::{Change, Consistency, Membership, NodeId, Raft, Trouble};
 
-/// How long an automatic move is reported. The alert `RaftLeaderMoved` fires for as long.
+/// How long an automatic leader move is reported. The `RaftLeaderMoved` alert lasts just as long.
 const MOVE_AGE_MAX: Duration = Duration::from_mins(15);
 
 /// Returns this node and the peers that it's connected to.
@@ -20,9 +20,10 @@ pub fn reachable_nodes(raft: &Raft) -> BTreeSet<NodeId> {
     connected.chain([raft.id()]).collect()
 }
 
-/// Returns whether too few of the voters that `changes` would leave are `reachable` for the leader.
+/// Returns whether the leader would be unable to reach a quorum after `changes`, given the nodes
+/// that are `reachable`.
 ///
-/// The leader checks this too, by recent messages, but a broken connection shows it sooner.
+/// The leader checks this too, based on recent messages, but a broken connection shows it sooner.
 pub fn is_quorum_cut_off(
     changes: &[Change],
     membership: &Membership,
@@ -50,8 +51,9 @@ pub fn is_quorum_cut_off(
     has_new_voters && voters.intersection(reachable).count() <= voters.len() / 2
 }
 
-/// Explains why no write commits although there is a leader, if that is so. Reads don't show it,
-/// because a voter whose disk hangs still responds. `names` lists nodes for the message.
+/// Explains why writes don't commit even though there is a leader, or returns `None` if they do.
+/// Reads don't reveal this, because a voter whose disk hangs still responds. `names` formats a list
+/// of nodes for the message.
 pub fn stall(raft: &Raft, names: impl FnOnce(&[NodeId]) -> String) -> Option<String> {
     let (status, unhealthy) = (raft.metrics().status(), raft.unhealthy_voters());
     let is_stalled = status.leader.is_some()

@@ -224,7 +224,7 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
         table::empty_settings(&self.own_settings)
     }
 
-    /// Validates settings that started out as [`settings`](Self::settings).
+    /// Validates the settings. Start from [`settings`](Self::settings), and add your sources.
     ///
     /// # Errors
     ///

@@ -14,7 +14,7 @@ use crate::{Error, History, Position};
 pub struct Audit {
     /// The number of files that were checked.
     pub files: usize,
-    /// How many of those files have no seal, so that there's no stored checksum to compare with.
+    /// How many of those files have no seal, and therefore no stored checksum to compare with.
     pub unsealed: usize,
     /// Whether any file is encrypted.
     pub is_encrypted: bool,
@@ -30,7 +30,8 @@ impl History {
     ///
     /// # Errors
     ///
-    /// Fails if the backup location does. A missing or corrupted file is reported in the result.
+    /// Fails if the backup location can't be read. A missing or corrupted file is reported in the
+    /// result instead.
     pub fn audit(&self) -> Result<Audit, Error> {
         let listed = self.files(0)?.files;
         let mut damaged: Vec<(File, String)> = Vec::new();
@@ -39,7 +40,7 @@ impl History {
         }
 
         // The leader keeps working while we read. A second listing shows which files it has pruned
-        // since, and it has any file that the first listing missed because it was being written.
+        // since, and includes any file that the first listing missed while it was being written.
         let end = listed.last().ok_or(Error::Empty)?.index();
         let mut files = self.files(0)?.files;
         files.retain(|file| file.index() <= end);

@@ -23,7 +23,8 @@ pub struct Point {
     pub identity: Option<PathBuf>,
 }
 
-/// Why a [`Point`] is read, which matters if the location has several series and it names none.
+/// The purpose of reading a [`Point`]. This matters if the location has several series and the
+/// point doesn't name one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Purpose {
@@ -36,15 +37,15 @@ pub enum Purpose {
     Verify,
 }
 
-/// No file of keys is larger.
+/// The maximum size of a key file.
 const KEY_BYTES_MAX: u64 = 1 << 20;
 
-/// A restored time without a write for this long before it gets a note.
+/// The result gets a note if there were no writes for this long before the requested time.
 const QUIET_MILLIS: u64 = 10_000;
 
 impl Point {
-    /// Returns whether an argument of a restore command is meant as a `--backup-url`, even as an
-    /// invalid one, and not as a file.
+    /// Returns whether an argument of a restore command is meant as a `--backup-url` (possibly an
+    /// invalid one) rather than as a file.
     pub fn is_location(source: &str) -> bool {
         let path = Path::new(source);
         has_series(path)
@@ -54,7 +55,7 @@ impl Point {
             || is_out_of_reach(path)
     }
 
-    /// Reads the private keys, if the point names a file of them.
+    /// Reads the private keys, if the point names a key file.
     ///
     /// # Errors
     ///
@@ -87,7 +88,7 @@ impl Point {
             match archive.all_histories() {
                 Err(error) if is_passing(&error) && retries(&error, failures) => {}
                 Ok(all) => break all,
-                // Another series may be the one that cannot be listed.
+                // The error may concern a series other than the requested one.
                 Err(error) => {
                     let named = self.history.as_ref().map(|name| archive.history(name));
                     let is_there = |series: &History| {
@@ -128,19 +129,20 @@ impl Point {
     }
 }
 
-/// The series that was written last, of a list that isn't empty.
+/// Returns the most recently written series. The list must not be empty.
 fn newest(all: &[History]) -> Result<History, Error> {
     let times = all.iter().map(History::last_written).collect::<Result<Vec<_>, _>>()?;
     let newest = all.iter().zip(times).max_by_key(|(_, time)| *time);
     Ok(newest.expect("there is a series").0.clone())
 }
 
-/// Whether the first call has reached a store that is busy. Other errors mean a wrong URL or key.
+/// Whether the backup location is only busy. On the first request, any other error means a wrong
+/// URL or key.
 fn is_passing(error: &Error) -> bool {
     matches!(error.kind(), Some(io::ErrorKind::ResourceBusy | io::ErrorKind::TimedOut))
 }
 
-/// Why the result may be another state than the operator expects.
+/// Explains why the restored state may differ from what the operator expects.
 fn caveat(target: Target, replayed: &Replayed) -> Option<&'static str> {
     match target {
         Target::Time(_) if replayed.is_newest && replayed.unusable.is_empty() => Some(
@@ -164,7 +166,7 @@ fn has_series(directory: &Path) -> bool {
     entries.any(|entry| entry.file_name().to_str().is_some_and(History::is_name))
 }
 
-/// Whether a path may be a directory with backups that is denied or not mounted.
+/// Whether a path may be a backup directory that is inaccessible or not mounted.
 fn is_out_of_reach(path: &Path) -> bool {
     let folders = Location::Directory(path.into()).open().and_then(|store| store.folders());
     folders.is_err() && (path.is_dir() || !path.exists())

@@ -11,7 +11,7 @@
 
 use super::{Hashing, Tail};
 
-/// One log entry of a service, as it's stored in the command of a log file's record.
+/// One log entry of a service, as stored in the command field of a log file record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServiceEntry<'a> {
     /// The hash that identifies the log up to this entry. It must not be zero.
@@ -34,7 +34,7 @@ impl<'a> ServiceEntry<'a> {
             Some((hash, [WITHOUT_COMMAND])) => (hash, None),
             Some((hash, [WITH_COMMAND, command @ ..])) => (hash, Some(command)),
             Some(_) | None => {
-                return Err("it isn't a service's entry, or a later release wrote it".to_owned());
+                return Err("not a service's log entry, or written by a later release".to_owned());
             }
         };
         Ok(Self { hash: u64::from_le_bytes(*hash), command })

@@ -97,7 +97,7 @@ impl PointArgs {
         match found {
             Ok((point, series, Some(name))) => service::verify(&point, &series, &name, format),
             Ok((_, _, None)) => run_raftd(),
-            // raftd waits for a busy location, so it gets a chance. This call returns only if raftd
+            // Let raftd try, because it waits for a busy location. This call returns only if raftd
             // isn't installed, and then our own error is the more useful one.
             Err(error) => run_raftd().map_err(|_| error),
         }

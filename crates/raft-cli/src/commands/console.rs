@@ -43,10 +43,10 @@ pub(crate) struct ConsoleArgs {
     port: u16,
 }
 
-/// A browser opens about six connections.
+/// The connection limit. A browser opens about six connections.
 const CONNECTIONS_MAX: usize = 64;
 
-/// The page gives up after this time, too.
+/// Matches the timeout of the page's own requests.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Runs `console` until it's interrupted.

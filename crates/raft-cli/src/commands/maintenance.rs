@@ -82,8 +82,8 @@ async fn disarm(to: Connection, alarm: AlarmMember) -> Result<AlarmResponse, Sta
     to.maintenance().alarm(request).await.map(Response::into_inner)
 }
 
-/// How long to wait for one member. The usual few seconds would start the next member while this
-/// one is still rewriting its files.
+/// How long to wait for one member. With the usual timeout of a few seconds, we would move on to
+/// the next member while this one is still rewriting its files.
 pub(crate) const DEFRAG_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Runs `defrag`.

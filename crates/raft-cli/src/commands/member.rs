@@ -478,7 +478,7 @@ async fn retire(client: &Client, format: Format, args: RetireArgs) -> Result<Rep
 async fn replace(client: &Client, format: Format, args: ReplaceArgs) -> Result<Report, CliError> {
     let (server, old) = find(client, &args.old).await?;
     if server == Server::Service && args.name.is_none() {
-        let remedy = "the new node needs an ID that no node has had; pass it with --id";
+        let remedy = "the new node needs an ID that has never been used; pass it with --id";
         return Err(CliError::Usage(remedy.to_owned()));
     }
     let name = args.name.unwrap_or_else(|| old.name.clone());

@@ -25,7 +25,8 @@ use super::{Mvcc, Value, Version};
 use crate::RangeRequest;
 use crate::values::{Pass, ValueError};
 
-/// A pass keeps about this much of all values together. Unit tests need many passes.
+/// The approximate number of bytes that a pass keeps for all values together. It's small in unit
+/// tests, to force many passes.
 const KEPT_BYTES_MAX: usize = if cfg!(test) { 0 } else { 64 << 20 };
 
 /// A pass keeps at least this much of each value.
@@ -53,7 +54,7 @@ impl Rank {
 }
 
 impl Mvcc {
-    /// As [`sort`], by value.
+    /// Like [`sort`], but orders by value.
     pub(super) fn sort_by_value(
         &self,
         request: &RangeRequest<'_>,
@@ -110,7 +111,7 @@ impl Mvcc {
     }
 }
 
-/// The bytes that a version has itself, which are none if its value is stored.
+/// Returns the value's bytes in memory, which are empty if the value is stored in files.
 fn in_memory(version: &Version) -> &[u8] {
     match version.value() {
         Value::Bytes(value) => value,

@@ -32,7 +32,7 @@ const STEP_BYTES: u64 = 256 << 10;
 /// A step visits at most this many versions. Unit tests take many steps with few keys.
 const STEP_VERSIONS: usize = if cfg!(test) { 3 } else { 2048 };
 
-/// After a switch was postponed, the map writes this much before it asks the disk again.
+/// After postponing a switch, the map writes this much before it checks the free space again.
 const RETRY_BYTES: u64 = 1 << 20;
 
 /// The files that a map uses, or may switch to.
@@ -41,16 +41,16 @@ pub(crate) struct Offer {
     values: Arc<Values>,
     /// See [`Size::loading_bytes`].
     loading_bytes: u64,
-    /// The map doesn't consider a switch before it has written this much in all.
+    /// The map doesn't consider a switch until it has written this many bytes in total.
     retry_at: u64,
 }
 
 /// How far the values have been moved.
 #[derive(Debug)]
 pub(crate) enum Moving {
-    /// The newest versions from this key on are next.
+    /// The first pass continues with the newest version of this key.
     Keys(Vec<u8>),
-    /// The versions that were replaced by this change and later ones are next.
+    /// The second pass continues with the version that this change replaced.
     Changes(ChangeNumber),
     Done,
 }
@@ -83,7 +83,7 @@ impl Step {
 }
 
 impl Mvcc {
-    /// Puts the large values of later changes there, as soon as those files are in use.
+    /// Stores the large values of later changes in `values`, once those files are in use.
     pub(crate) fn keep_values_in(&mut self, values: &Arc<Values>) {
         self.offer = Some(Offer { values: Arc::clone(values), loading_bytes: 0, retry_at: 0 });
         if values.is_in_use() {
@@ -136,7 +136,7 @@ impl Mvcc {
         *moving = match moving {
             Moving::Keys(from) => self.move_newest(from, leases),
             Moving::Changes(from) => self.move_replaced(*from),
-            // What is left has been compacted, and waits to be reclaimed.
+            // The remaining values have been compacted and are waiting to be reclaimed.
             Moving::Done => return false,
         };
         true

@@ -18,8 +18,8 @@ use crate::{Action, Command, RequestError, TxnRequest};
 
 #[doc(hidden)]
 impl SharedStore {
-    /// Keeps large values there, and makes snapshots incremental, as soon as the files are
-    /// [in use](Values::only_above). Call it once, before the store gets its data.
+    /// Stores large values in `values` and makes snapshots incremental, once the files are [in
+    /// use](Values::only_above). Call this once, before the store gets its data.
     pub fn keep_values_in(&self, values: Arc<Values>) {
         self.write().mvcc_mut().keep_values_in(self.0.values.get_or_init(|| values));
     }
@@ -50,9 +50,9 @@ impl SharedStore {
         Stored { bytes, blobs }
     }
 
-    /// Removes what was compacted from the cache, and lets the files drop it once its readers have
-    /// ended. Returns the blobs of which the files have no intact copy. Commands are applied
-    /// meanwhile.
+    /// Evicts compacted values from the cache, and lets the files drop them once their readers have
+    /// finished. Returns the blobs that have no intact copy in the files. Commands continue to be
+    /// applied in the meantime.
     pub fn review_values(&self) -> Vec<StoredBlob> {
         let Some(values) = self.values() else { return Vec::new() };
         let _alone = values.reviewing.lock().unwrap_or_else(PoisonError::into_inner);

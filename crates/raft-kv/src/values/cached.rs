@@ -12,7 +12,7 @@ use raft_core::BlobId;
 use super::{Purpose, Values};
 use crate::mvcc::{Mvcc, Version};
 
-/// The disk is told of this many blobs at a time.
+/// The number of blobs to prefetch from the disk at a time.
 const WARMED_AT_ONCE: usize = 1024;
 
 impl Values {
@@ -21,8 +21,8 @@ impl Values {
         self.cache.iter().map(|(id, _)| id).collect()
     }
 
-    /// Removes those of the `cached` blobs that `state` doesn't use. The list must be older than
-    /// the state, or new values would be removed too.
+    /// Evicts every blob in `cached` that `state` doesn't use. Collect `cached` before you take
+    /// `state`, or values that were written in between would be evicted too.
     pub(crate) fn evict_unused(&self, mut cached: BTreeSet<BlobId>, state: &Mvcc) {
         for id in state.versions().flat_map(Version::stored_ids) {
             cached.remove(&id);
@@ -32,8 +32,8 @@ impl Values {
         }
     }
 
-    /// Reads the values of `state` into the cache while that has room. A state that is larger than
-    /// the cache is left alone, because only requests can show which of its values are useful.
+    /// Reads the values of `state` into the cache until it's full. A state that is larger than the
+    /// cache is skipped, because only requests can show which of its values are useful.
     pub(crate) fn warm(&self, state: &Mvcc) {
         if state.stored.bytes > self.cache.capacity() {
             return;

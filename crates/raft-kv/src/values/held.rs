@@ -14,10 +14,10 @@ use raft_core::{BlobId, HoldNumber};
 
 use super::{Count, Values};
 
-/// The values of a state, which stay readable while this exists.
+/// A guard that keeps the values of a state readable.
 ///
-/// Keys and answers may contain one. It hides its locks, so that they stay safe to unwind, and
-/// clippy takes them for no mutable keys of maps.
+/// Keys and responses may contain one. The trait object hides the locks, so that those types stay
+/// unwind safe and clippy doesn't flag them as mutable map keys.
 pub(crate) struct Held(Box<dyn AsRef<Hold> + Send + Sync + RefUnwindSafe + UnwindSafe>);
 
 struct Hold {
@@ -72,16 +72,16 @@ impl Held {
         drop(unwritten);
     }
 
-    /// Puts blobs under this hold and all later ones that exist. Returns the positions of those
-    /// that no file has intact.
+    /// Puts blobs under this hold and all later ones that exist. Returns the positions of the blobs
+    /// that have no intact copy in a file.
     pub(crate) fn keep(&self, ids: &[BlobId]) -> Vec<usize> {
         self.values().unwritten_mut().keep(ids, self.number());
         self.values().files.keep(ids, self.number())
     }
 
-    /// Whether a blob has no intact copy, and does not wait for its file either.
+    /// Whether a blob has no intact copy and isn't waiting to be written either.
     pub(crate) fn lacks(&self, id: BlobId) -> bool {
-        // A write may end between the two questions, so their order matters.
+        // A write may finish between the two checks, so their order matters.
         self.values().unwritten(id).is_none() && !self.keep(&[id]).is_empty()
     }
 

@@ -38,8 +38,8 @@ impl Switch {
 pub(crate) struct Size {
     /// The values that are large enough for files.
     pub(crate) large_bytes: u64,
-    /// The size of the snapshot that the store is loading, or zero. All of the rest may turn out to
-    /// be large values.
+    /// The size of the snapshot that the store is loading, or zero. The part that isn't loaded yet
+    /// may consist entirely of large values.
     pub(crate) loading_bytes: u64,
 }
 
@@ -54,8 +54,8 @@ pub(crate) enum Decision {
     Switch,
 }
 
-/// The rule. It asks for the free space only if the store is large. A disk that can't report its
-/// free space counts as having enough.
+/// Decides whether to switch. The free space is checked only if the store is large. A disk that
+/// can't report its free space counts as having enough.
 fn decide(size: Size, threshold_bytes: u64, free_bytes: impl FnOnce() -> Option<u64>) -> Decision {
     if size.large_bytes <= threshold_bytes {
         return Decision::Stay;

@@ -1,5 +1,5 @@
-//! The blobs that wait for a file. As in the files, each stays while a hold in its span exists. So
-//! a compaction frees them even while the disk takes nothing.
+//! The blobs that are waiting to be written to a file. Like a blob in a file, each is kept only
+//! while a hold in its span exists, so a compaction frees them even if the disk accepts no writes.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ impl Unwritten {
         Some(self.blobs.get(&id)?.bytes.clone())
     }
 
-    /// Adds a blob under the holds from `since` on. Returns the new bytes.
+    /// Adds a blob under the holds from `since` on. Returns the number of bytes added.
     pub(super) fn add(
         &mut self,
         id: BlobId,
@@ -59,7 +59,7 @@ impl Unwritten {
         garbage.map(|(id, _)| as_u64(id.size())).sum()
     }
 
-    /// All blobs, in no useful order.
+    /// All blobs, in no particular order.
     pub(super) fn list(&self) -> Vec<(BlobId, Waiting)> {
         self.blobs.iter().map(|(id, waiting)| (*id, waiting.clone())).collect()
     }

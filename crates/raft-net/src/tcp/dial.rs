@@ -217,7 +217,7 @@ pub(super) async fn open(
     open_resolved(security, address, addresses, packets, limit).await
 }
 
-/// Like [`open`], but tries the given `addresses` of the name, in their order.
+/// Like [`open`], but tries the already resolved `addresses` in order.
 pub(super) async fn open_resolved(
     security: &TransportSecurity,
     address: &str,

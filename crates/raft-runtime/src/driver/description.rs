@@ -64,7 +64,7 @@ pub(crate) enum Undescribed {
     Absent,
 }
 
-/// Encodes the question for the version of a group's application.
+/// Encodes a request for a group's application version.
 pub(crate) fn encode_version_request(group: GroupId) -> Bytes {
     let mut out = BytesMut::from(&[APPLICATION_VERSION][..]);
     put_varint(&mut out, group.get());

@@ -80,7 +80,7 @@ pub(crate) struct GroupLoop {
     pub(crate) transfers: Vec<(NodeId, TransferAnswer)>,
     /// Callers that wait for a snapshot, with the index that it must cover.
     pub(crate) wanted_snapshots: Vec<(Index, SnapshotAnswer)>,
-    /// Callers whose snapshot is written, but isn't named by the log on the disk yet.
+    /// Callers whose snapshot is written, but isn't recorded in the durable log yet.
     pub(crate) unrecorded_snapshots: Vec<(SnapshotMeta, SnapshotAnswer)>,
     /// The earliest time at which a damaged snapshot is replaced.
     pub(crate) replace_snapshot_at: Time,

@@ -87,8 +87,8 @@ impl LogReader {
         pages.iter().rfind(|it| is_own(it) && it.after.contains(&from)).map(|it| it.bytes.clone())
     }
 
-    /// Runs on the disk thread. It reads only committed entries that are durable here. Beyond them,
-    /// the disk may have nothing yet, or entries that the applied ones have replaced.
+    /// Runs on the disk thread, and reads only committed entries that are locally durable. Past
+    /// that point, the disk may have nothing yet, or stale entries that have since been replaced.
     fn read(&self, storage: &mut dyn Storage, from: LogPosition) -> Result<Bytes, NoPage> {
         let after = from.id.index;
         if self.inputs.is_closed() {

@@ -30,7 +30,7 @@ pub(crate) struct Running {
     /// Set when the node has stopped.
     pub(crate) ended: watch::Receiver<Option<End>>,
     pub(crate) timeouts: Timeouts,
-    /// The time limit of an earlier request counts from here, where the bootstrap delay ends.
+    /// The end of the bootstrap delay. A request made before then starts its timeout at this time.
     pub(crate) timeouts_start_at: Option<tokio::time::Instant>,
     pub(crate) copies: Arc<Copies>,
     pub(crate) knowledge: Arc<Knowledge>,

@@ -63,8 +63,9 @@ struct Purge {
 }
 
 impl Purge {
-    /// Most readers end within milliseconds, and a caller may wait for only a few seconds. But each
-    /// attempt visits every blob, so the pause grows with the time that the purge has taken.
+    /// The first attempts follow quickly, because most readers finish within milliseconds and a
+    /// caller may wait only a few seconds. But each attempt visits every blob, so the pause grows
+    /// with the time that the purge has taken.
     fn schedule_attempt(&mut self, now: Time) {
         let pause = now.since(self.began).clamp(PURGE_PAUSE_MIN, PURGE_PAUSE_MAX);
         self.next_attempt = now.after(pause);
@@ -121,7 +122,7 @@ pub(crate) struct Snapshots {
 
 const IDLE: Duration = Duration::from_hours(1);
 
-/// The limits of the pause between two attempts to end a purge.
+/// The shortest and longest pause between two attempts to finish a purge.
 const PURGE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const PURGE_PAUSE_MAX: Duration = Duration::from_secs(5);
 

@@ -112,19 +112,19 @@ struct Member {
 /// The versions that a round has accounted for.
 struct Coverage {
     own_version: u32,
-    /// The older versions that have judged the round's commands.
+    /// The older versions that have checked the round's commands.
     judges: BTreeSet<u32>,
 }
 
 impl Coverage {
-    /// Whether there's nothing left to ask of this member. A later version has to read the commands
-    /// of an earlier one, because they stay in the log.
+    /// Whether this round can skip the member. That includes members with our version or a later
+    /// one, because every version must be able to read the commands of earlier versions in the log.
     fn includes(&self, member: &Member) -> bool {
         let is_covered = |version| version >= self.own_version || self.judges.contains(&version);
         member.version.is_some_and(is_covered) || member.reaction == Some(Reaction::CannotCheck)
     }
 
-    /// Whether commands that no judge has rejected may be proposed.
+    /// Whether enough members are covered to propose the commands that none of them rejected.
     fn suffices(&self, me: NodeId, others: &[Member], membership: &Membership) -> bool {
         let is_covered = |node| {
             node == me || others.iter().any(|member| member.node == node && self.includes(member))
@@ -215,7 +215,8 @@ impl Running {
         });
         let announced = self.metrics.transport.application_versions();
         let network = self.metrics.network();
-        // A host announces one version for all groups, and a group may have a later one.
+        // A host announces one version for all of its groups, but a group may run a later one. So
+        // an older announced version proves nothing about this group, and we ask the member.
         let is_telling =
             |version: &u32| self.metrics.group.is_none() || *version >= self.application_version;
         let member = |node: &NodeId| {

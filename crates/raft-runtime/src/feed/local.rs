@@ -169,8 +169,8 @@ impl Raft {
         }
     }
 
-    /// A page with the entry after a confirmed position, once that is applied. Pages are read from
-    /// the disk, so this waits until the entry is there.
+    /// Returns a page with the entry after a confirmed position, once that entry is applied. Pages
+    /// are read from the disk, so this also waits until the entry is durable.
     pub(crate) async fn page(&self, position: Position) -> Result<Bytes, FeedError> {
         self.wait_durable(position.index().next()).await?;
         self.node.log.page(position.0).await.map_err(|error| match error {

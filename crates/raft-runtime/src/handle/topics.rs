@@ -21,12 +21,12 @@ const TOPIC: u8 = 9;
 /// How many requests for one topic may wait for the application.
 const WAITING_MAX: usize = 16;
 
-/// The requests of other members for one topic, as returned by [`Raft::serve_topic`]. Drop this
-/// value to stop serving the topic.
+/// Incoming requests for one topic, as returned by [`Raft::serve_topic`]. Drop this value to stop
+/// serving the topic.
 #[derive(Debug)]
 pub struct TopicRequests(mpsc::Receiver<oneshot::Sender<Bytes>>);
 
-/// A request of another member, which waits for your response.
+/// A request from another member that is waiting for your response.
 #[derive(Debug)]
 pub struct TopicRequest(oneshot::Sender<Bytes>);
 

@@ -285,7 +285,7 @@ impl Builder {
             settings.config.leader_placement && transport.measure_round_trips();
         let log = read_log(&mut *storage, GroupId::ZERO, settings.types)?;
         let recovered = recover(&opened, log, state, &settings.config)?;
-        // An application that hasn't chosen the delay hasn't allowed for it in its timeouts either.
+        // An application that didn't set the delay hasn't allowed for it in its timeouts either.
         settings.timeouts_start_at = default_delay
             .filter(|_| recovered.node.is_in_bootstrap_delay())
             .and_then(|delay| Instant::now().checked_add(delay));

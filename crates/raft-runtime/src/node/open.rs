@@ -202,8 +202,8 @@ fn bootstrap_from(
 pub(crate) fn restored_membership(config: &RaftConfig) -> Result<Membership, StartError> {
     let members = config.initial_members();
     if members.is_empty() {
-        let reason = "members: the list is empty, as for a node that joins, so the restored group \
-                      could never elect a leader; list all of its members, including this node";
+        let reason = "members: the list is empty, so the restored group could never elect a \
+                      leader; list all of its members, including this node, instead of joining";
         return Err(StartError::Config(ConfigError::Violations(vec![reason.to_owned()])));
     }
     Ok(Membership::bootstrap(members))

@@ -34,10 +34,10 @@ use crate::remote::wire::Welcome;
 /// The default of a node's operations.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// The pause after each node was tried in vain.
+/// The pause after every node has been tried without success.
 pub(super) const PAUSE: Duration = Duration::from_millis(50);
 
-/// The pause before an address is dialled again.
+/// The pause before an address is dialed again.
 const DIAL_PAUSE: Duration = Duration::from_millis(200);
 
 /// A call waits this long for a new connection, and then tries the next node meanwhile.
@@ -81,7 +81,7 @@ pub(super) struct Cluster {
 pub(super) struct Node {
     pub(super) address: String,
     origin: Origin,
-    /// How often the address has been dialled, which includes exploring it.
+    /// How often the address has been dialed, which includes exploring it.
     dials: AtomicUsize,
     state: watch::Sender<NodeState>,
 }
@@ -218,7 +218,7 @@ impl Cluster {
     pub(super) fn explore(self: &Arc<Self>, failed: &Arc<Node>) {
         let first = failed.first_at_address();
         let is_due = first.state.send_if_modified(|state| {
-            // An address without a connection is dialled by the next call that tries it.
+            // An address without a connection is dialed by the next call that tries it.
             let is_taken = state.connection.is_some() || state.is_dialling;
             let is_early = state.explored_at.is_some_and(|at| at.elapsed() < DIAL_PAUSE);
             if state.is_direct || !is_taken || is_early {
@@ -269,7 +269,7 @@ impl Cluster {
             let mut connections = nodes.iter().filter_map(|listed| listed.present());
             if connections.any(|other| other.welcome.incarnation == incarnation) {
                 return Err(std::io::Error::other(
-                    "the address led to a node that was tried already",
+                    "the address led to a node that was already tried",
                 ));
             }
             nodes.push(Arc::clone(node));

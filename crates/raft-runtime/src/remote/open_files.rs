@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// handshakes of peers can need 160 of them.
 const RESERVED: u64 = 512;
 
-/// The limit of connections if the system has none. This many idle connections take about ten
-/// gigabytes.
+/// The connection limit if the system doesn't limit open files. This many idle connections take
+/// about ten gigabytes.
 const CONNECTIONS_MAX: usize = 1 << 18;
 
 /// The number of permits that exist in this process.

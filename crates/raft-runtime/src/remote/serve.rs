@@ -130,7 +130,8 @@ impl Connection {
                 (Some((request, value)), Some(permits)) => {
                     let connection = Arc::clone(self);
                     let call = async move {
-                        // The copy lets go of the read buffer, which the log would keep otherwise.
+                        // Copying releases the read buffer, which the log would otherwise keep
+                        // alive.
                         let copy = Bytes::copy_from_slice(&value);
                         drop(value);
                         connection.call(number, request, copy).await;

@@ -16,7 +16,8 @@ use std::sync::{LazyLock, OnceLock};
 
 use tokio::runtime::{Builder, Runtime};
 
-/// The number of threads for connections, and of those that may run application code in place.
+/// The number of threads for connections, and also the number of threads that may run application
+/// code in place.
 static THREADS: LazyLock<usize> =
     LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from).clamp(2, 8));
 

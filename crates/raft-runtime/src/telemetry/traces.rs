@@ -138,8 +138,8 @@ pub(crate) struct Traces {
     node: NodeId,
     /// The spans, by ascending index.
     open: VecDeque<OpenSpan>,
-    /// The first entries that aren't applied, and that aren't durable. Either stage may be the
-    /// last, so a span ends once its entry is below both.
+    /// The first entry that isn't applied, and the first that isn't durable. Either stage can
+    /// finish last, so a span ends once its entry is below both.
     unapplied: u64,
     undurable: u64,
 }

@@ -72,7 +72,8 @@ impl<S: State> TypedStateMachine<S> {
     ///
     /// # Errors
     ///
-    /// Returns [`StartError::Types`], as a node does whose disk was written with other types.
+    /// Returns [`StartError::Types`], the same error as when a node starts from a disk that was
+    /// written with incompatible types.
     pub fn check_stored_types(types: &[u8]) -> Result<(), StartError> {
         let stored = decode::<Shape>(types).unwrap_or_default();
         stored.difference(&Shape::of::<S>().0).map(StartError::Types).map_or(Ok(()), Err)

@@ -354,7 +354,7 @@ where
     let _version = u32::deserialize(&mut *reader).ok()?;
     let written = u64::deserialize(&mut *reader).ok()?;
     let value = T::deserialize(&mut *reader).ok()?;
-    // The reader doesn't tell its position, but only at the end does it fail to read a marker.
+    // The reader doesn't expose its position, but reading a marker fails only at the end.
     let is_at_end = matches!(bool::deserialize(reader), Err(DecodeError::InvalidMarkerRead(_)));
     (is_at_end && fingerprint(&value, Encoding::Named) == Ok(written)).then_some(value)
 }

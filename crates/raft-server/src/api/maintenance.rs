@@ -186,7 +186,7 @@ impl Maintenance for Api {
 /// therefore works on one member at a time, and the work goes on if the caller gives up.
 async fn defragment_files(member: &Arc<Member>) -> Result<(), Status> {
     let erasing = tokio::spawn(erase_deleted_values(Arc::clone(member)));
-    // The work waits for a quorum without a time limit, but the caller should learn of that.
+    // The work waits indefinitely for a quorum, so tell the caller now if there is none.
     member.log.linearizable().await?;
     if erasing.await.unwrap_or(false) {
         return Ok(());

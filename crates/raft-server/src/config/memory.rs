@@ -1,4 +1,4 @@
-//! Reads where a member keeps its large values, and shares its memory between cache and index.
+//! Reads where a member keeps its large values, and divides its memory between cache and index.
 
 use std::fs;
 use std::path::Path;
@@ -94,10 +94,10 @@ impl Memory {
 
 /// Reads the flags; `None` if all values stay in memory.
 pub(super) fn value_memory(parsed: &mut Parsed) -> Option<ValueMemory> {
-    let is_chosen = parsed.text("value-cache-bytes").is_some_and(|it| it != "auto");
+    let is_chosen = parsed.text("value-cache-bytes").is_some_and(|text| text != "auto");
     let chosen = is_chosen.then(|| parsed.number(flag("value-cache-bytes"), 0, (0, 1 << 44)));
     let forced = parsed.text("incremental-snapshots").and_then(switch);
-    // The releases that `--allow-downgrade` is for can't read value files.
+    // `--allow-downgrade` targets releases that can't read value files.
     let may_use_files = forced.unwrap_or_else(|| !parsed.is_on("allow-downgrade"));
     let memory = may_use_files.then(Memory::of_process)?;
     if let Some((chosen, bytes)) = chosen.zip(memory.bytes()).filter(|(it, bytes)| it >= bytes) {
@@ -131,7 +131,7 @@ mod tests {
     fn cache_and_index_share_the_lowest_limit_in_either_version_of_cgroups() {
         let container =
             [("/proc/self/cgroup", "0::/\n"), ("/sys/fs/cgroup/memory.max", "1610612736\n")];
-        assert_eq!([None, Some(0)].map(|it| shares(&container, it)), [(128, 938), (0, 1024)]);
+        assert_eq!([None, Some(0)].map(|mib| shares(&container, mib)), [(128, 938), (0, 1024)]);
         let unit = [
             ("/proc/self/cgroup", "0::/system.slice/raftd.service\n"),
             ("/sys/fs/cgroup/system.slice/raftd.service/memory.max", "max\n"),

@@ -61,7 +61,7 @@ impl driver::Member for Member {
         if (found.cluster, found.peer.node) != (self.raft_cluster, node) {
             return None;
         }
-        // A request without a member changes nothing, also at version 0.2.
+        // A request that names no member has no effect, even on a peer that runs version 0.2.
         let answer = request_as_guest(address, protection, found, &[], limit).await;
         Answer::decode(answer.ok()?).ok()?.backups
     }

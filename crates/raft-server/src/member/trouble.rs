@@ -46,7 +46,7 @@ impl Member {
     pub(crate) fn why_unreliable(&self) -> Option<String> {
         self.stall().or_else(|| {
             let status = self.raft.metrics().status();
-            // The leader also notices a disk that crawls or is full, but it names only voters.
+            // The leader also detects a slow or full disk, but it reports only voters.
             let is_named = self.raft.unhealthy_voters().contains(&self.raft.id());
             let is_stuck =
                 self.disk_watch.is_stalled() || is_named && status.durable < status.last_applied;

@@ -229,7 +229,7 @@ async fn logged<T: Send + 'static>(
 impl Order {
     fn read(request: &own::ChangeRequest, metadata: &MetadataMap) -> Result<Self, Status> {
         if metadata.contains_key(RETIRE_HEADER) {
-            let remedy = "the members of a service can't rejoin by themselves; use member remove";
+            let remedy = "a service doesn't support member retire; use member remove instead";
             return Err(Status::unimplemented(remedy));
         }
         let [own::Change { kind: Some(kind) }] = &request.changes[..] else {
@@ -321,7 +321,7 @@ fn new_node_id(metadata: &MetadataMap) -> Result<NodeId, Status> {
     let name = String::from_utf8_lossy(name.as_deref().unwrap_or_default());
     raft_api::parse_node_id(&name).and_then(NodeId::new).ok_or_else(|| {
         Status::invalid_argument(format!(
-            "invalid node ID {name:?}: expected a positive number that no node has had, as in \
+            "invalid node ID {name:?}: expected a positive number that was never used, as in \
              raftctl member add 4 --address 10.0.0.4:7001"
         ))
     })

@@ -23,7 +23,7 @@ const TOPIC: &str = "raft-service/contact";
 /// A member list waits this long for a member that hasn't responded since it last connected.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The time between two looks for members to ask.
+/// How often to check for members that need to be asked.
 const ROUND: Duration = Duration::from_secs(2);
 
 /// The addresses of this node's administration port.

@@ -10,7 +10,7 @@ use raft_archive::{Archive, Location, Recipients, Retention};
 pub struct BackupConfig {
     /// The directory or bucket that holds the backups.
     pub location: Location,
-    /// The time between two full backups. Default 1 h.
+    /// The time between two full backups. Defaults to 1 h.
     pub interval: Duration,
     /// Whether `interval` grows with the size of the state, by one interval for every 2 GiB and up
     /// to 24 intervals. Off by default.
@@ -39,19 +39,19 @@ impl BackupConfig {
         }
     }
 
-    /// Returns the time between two full backups of a state of this size. A longer one keeps the
-    /// retained backups of a large state at the size of those of a small one.
+    /// Returns the time between full backups for a state of this size. With `grows_interval`, a
+    /// large state is backed up less often, which limits the space that retained backups take.
     pub fn interval_for(&self, state_bytes: u64) -> Duration {
         let times =
             if self.grows_interval { (state_bytes / INTERVAL_BYTES).clamp(1, 24) } else { 1 };
         self.interval * u32::try_from(times).unwrap_or(1)
     }
 
-    /// Prepares the access to the backup location, without a request to it.
+    /// Opens the backup location without sending it any request.
     ///
     /// # Errors
     ///
-    /// Fails if the settings of the location are incomplete, or this build doesn't support it.
+    /// Fails if the location's settings are incomplete, or if this build doesn't support it.
     pub fn open(&self) -> std::io::Result<Archive> {
         Ok(Archive::new(self.location.open()?, self.recipients.clone()))
     }

@@ -74,14 +74,14 @@ pub trait Member: Send + Sync + Sized + 'static {
     /// reports its clock to the others, and it warns that it writes no backups.
     fn scheduler(&self) -> Option<&Arc<Scheduler>>;
 
-    /// Returns the place for the other members' reports.
+    /// Returns the latest reports from the other members.
     fn peers(&self) -> &Peers;
 
     /// Describes the current state. This method must not block or call the scheduler.
     fn state(&self) -> MemberState;
 
-    /// Returns whether the other members' reports are worth asking for although this member has no
-    /// scheduler.
+    /// Returns whether the cluster may have backups. If so, this member asks the others for their
+    /// reports even if it has no scheduler.
     fn may_have_backups(&self) -> bool;
 
     /// Asks another member for its [`PeerReport`]. `address` is that member's peer address.
@@ -90,7 +90,8 @@ pub trait Member: Send + Sync + Sized + 'static {
     /// Waits until the member's tail has every command that was committed before this call.
     fn catch_up(&self) -> impl Future<Output = Result<(), Failure>> + Send;
 
-    /// Makes sure that the chain hash differs from that of any copy of the cluster.
+    /// Makes sure that the log contains a random seed, so that this cluster's chain hash differs
+    /// from the hash of any clone of the cluster.
     fn seed(&self) -> impl Future<Output = Result<(), Failure>> + Send;
 
     /// Makes `name` the cluster's backup series, if this member is still the leader in `term`.
@@ -110,14 +111,14 @@ pub trait Member: Send + Sync + Sized + 'static {
     /// Logs something that the scheduler has done, such as a full backup.
     fn record(&self, decision: String);
 
-    /// Returns the words that tell an operator how to restore the backups at `location`.
+    /// Returns instructions that tell an operator how to restore the backups at `location`.
     fn restore_advice(&self, location: &raft_archive::Location) -> String;
 }
 
-/// Keeps a member's backups, and asks its peers about theirs. This future never completes. Drop it
+/// Runs a member's backups, and polls its peers about theirs. This future never completes. Drop it
 /// before you call [`finish`].
 pub async fn back_up<M: Member>(member: Arc<M>) {
-    // The clocks of the peers have to be known before the first file gets its time.
+    // We need the peers' clocks before we can timestamp the first file.
     ask_all(&*member).await;
     let keep = async {
         if let Some(scheduler) = member.scheduler() {

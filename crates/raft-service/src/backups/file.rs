@@ -85,7 +85,7 @@ impl BackupFile {
     ///
     /// # Errors
     ///
-    /// Fails if [`next_piece`](Self::next_piece) or `out` does.
+    /// Fails if [`next_piece`](Self::next_piece) fails or `out` can't be written.
     pub fn write_to(mut self, out: &mut dyn Write) -> io::Result<()> {
         while let Some(piece) = self.next_piece().map_err(io::Error::other)? {
             out.write_all(&piece)?;

@@ -43,11 +43,12 @@ pub struct Backups {
 }
 
 impl BackupPlan {
-    /// Prepares the backups of a node, without a request to the backup location.
+    /// Prepares the backups of a node, without contacting the backup location.
     ///
     /// `application` is the name of the service, which a restore checks. `data_dir` is the node's
-    /// data directory, where it remembers its backup series. Use a plan even on a node without
-    /// `backups`, so that it tells the others its clock and warns if it's the only one without.
+    /// data directory, where it remembers its backup series. Use a plan even if `backups` is
+    /// `None`, so that the node reports its clock to the others and warns if only they have
+    /// backups.
     ///
     /// # Errors
     ///
@@ -144,8 +145,8 @@ impl Backups {
 
     /// Stores the last writes, and shuts down the node. Call this instead of [`Raft::shutdown`].
     ///
-    /// This waits for the backup location up to 10 seconds before the node stops and 10 seconds
-    /// afterward, and it logs a warning if it gives up.
+    /// This waits for the backup location for up to 10 seconds before the node stops and another 10
+    /// seconds afterward. It logs a warning if it gives up.
     pub async fn shut_down_node(&self) {
         let mut routine = std::mem::take(&mut *self.routine.lock());
         routine.shutdown().await;
@@ -187,7 +188,7 @@ async fn was_removed(raft: &Raft) -> bool {
 
 /// Lets the node bootstrap once it's clear that this can't abandon the data of an earlier group.
 async fn permit_bootstrap(node: Arc<Node>, scheduler: Arc<Scheduler>) {
-    // A node that was restored has data, and the backups are the reason for that.
+    // A restored node has data, so the existing backups are expected.
     if node.raft.status_now().await.is_some_and(|status| status.last != EntryId::ZERO) {
         return node.raft.allow_founding();
     }

@@ -38,12 +38,12 @@ impl<'a> Replayer<'a> {
     /// the replayer is dropped.
     pub(super) fn new(restorer: &'a Restorer, scratch: &Path) -> Result<Self, String> {
         let mut machine = (restorer.open)(scratch);
-        // An application may open the same database whatever directory it's given.
+        // An application may ignore the directory and always open the same database.
         let records = machine.durable().map(|database| database.records()).transpose();
         if records.map_err(|error| error.to_string())?.is_some_and(|records| !records.is_empty()) {
             return Err(
                 "the application opened a database that already has data; a restore needs \
-                        an empty one, so create it in the directory that you're given"
+                        an empty one, so create it in the directory that is passed to `open`"
                     .to_owned(),
             );
         }

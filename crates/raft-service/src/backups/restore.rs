@@ -253,7 +253,7 @@ impl Restorer {
                  cannot use the older backups: {refusal}"
             ),
             (None, None) => "the full backup was not compared with a replay of the log, which \
-                             takes an older full backup and a fingerprint of the state"
+                             requires an older full backup and a fingerprint of the state"
                 .to_owned(),
         });
         Ok(restored)

@@ -33,7 +33,7 @@ pub(super) struct Series {
     /// The term of the leader that started the series.
     #[prost(uint64, tag = "1")]
     term: u64,
-    /// How many series that leader knew to have come before.
+    /// The number of earlier series that this leader knew of.
     #[prost(uint64, tag = "2")]
     predecessors: u64,
     #[prost(string, tag = "3")]

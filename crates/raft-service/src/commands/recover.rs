@@ -78,7 +78,7 @@ pub(super) fn command() -> Command {
 
 fn member_id(text: &str) -> Result<NodeId, &'static str> {
     let id = raft_api::parse_node_id(text).and_then(NodeId::new);
-    id.ok_or("expected the number in a node's id setting")
+    id.ok_or("expected a node ID, such as 2")
 }
 
 pub(super) fn run(
@@ -127,8 +127,8 @@ fn absolute(path: &Path) -> Result<PathBuf, ServiceError> {
     Ok(std::path::absolute(path).map_err(failed)?.components().collect())
 }
 
-/// Returns the default place for the new directory. If the old one is a volume of its own, as in a
-/// container, then the place beside it may not outlive this process.
+/// Returns the default path for the new directory. If the old directory is a separate volume, as in
+/// a container, a sibling directory may not outlive this process.
 fn beside(from: &Path) -> Result<PathBuf, ServiceError> {
     let device = |path: &Path| {
         let failed = ServiceError::io(format!("cannot read {}", path.display()));
@@ -158,7 +158,7 @@ fn lock(directory: &Path) -> Result<FileStorage, ServiceError> {
     let path = directory.display();
     let unreadable = || ServiceError::io(format!("cannot read {path}"));
     let fence = fence_of(directory).map_err(unreadable())?;
-    // A fence without its new directory is left by an interrupted recovery, which may be repeated.
+    // An interrupted recovery leaves a fence without a new directory, and can be run again.
     if let Some(fence) = fence.filter(|fence| fence.into.exists()) {
         let error = ServiceError::Recovered { path: directory.into(), fence };
         return Err(ServiceError::Refused(error.to_string()));

@@ -9,7 +9,7 @@ use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use http_body_util::Full;
 
-/// The beginning of all paths of the console.
+/// The prefix of all console paths.
 pub const PATH: &str = "/console";
 
 /// Responds to a request for one of the page's files. Returns `None` for any other path.
@@ -72,7 +72,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// The files of the page: path behind `/console`, type, content.
+/// The page's files, each with its path under `/console`, its content type, and its content.
 const FILES: [(&str, &str, &str); 11] = [
     ("", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
@@ -93,7 +93,7 @@ mod tests {
 
     /// The name behind each `keyword` in the script.
     fn names_after<'a>(script: &'a str, keyword: &'a str) -> impl Iterator<Item = &'a str> {
-        script.split(keyword).skip(1).filter_map(|it| it.split([' ', '(']).next())
+        script.split(keyword).skip(1).filter_map(|rest| rest.split([' ', '(']).next())
     }
 
     /// A browser finds a missing import only when it reaches the call, which may need a rare state.
@@ -102,17 +102,23 @@ mod tests {
         let scripts = || FILES.into_iter().filter(|(_, kind, _)| *kind == SCRIPT);
         let exports = ["export const ", "export function ", "export async function "];
         let exported: Vec<&str> = scripts()
-            .flat_map(|(.., script)| exports.into_iter().flat_map(|it| names_after(script, it)))
+            .flat_map(|(.., script)| {
+                exports.into_iter().flat_map(|keyword| names_after(script, keyword))
+            })
             .collect();
         for (path, _, script) in scripts() {
             let imports = script.lines().filter(|line| line.starts_with("import "));
             let known: Vec<&str> = imports
                 .flat_map(|line| line.split([' ', ',']))
-                .chain(["const ", "function "].into_iter().flat_map(|it| names_after(script, it)))
+                .chain(
+                    ["const ", "function "]
+                        .into_iter()
+                        .flat_map(|keyword| names_after(script, keyword)),
+                )
                 .collect();
             for name in exported.iter().filter(|name| !known.contains(name)) {
                 let is_called =
-                    [' ', '{', '('].iter().any(|it| script.contains(&format!("{it}{name}(")));
+                    [' ', '{', '('].iter().any(|lead| script.contains(&format!("{lead}{name}(")));
                 assert!(!is_called, "{path} calls {name} without importing it");
             }
         }

@@ -1,7 +1,7 @@
 //! The state of a member and of the cluster, as JSON for the page.
 //!
-//! Ids are hexadecimal texts, times are milliseconds, absent things are null. Indexes are numbers:
-//! a page counts exactly up to 2^53.
+//! IDs are hexadecimal strings, times are in milliseconds, and missing values are null. Indexes are
+//! numbers, which JavaScript represents exactly up to 2^53.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -76,7 +76,7 @@ pub async fn own_view(raft: &Raft, machine: &Machine, wording: &dyn Wording) -> 
         "stages": stages(&measured),
         "has_room": measured.has_disk_room(),
         "decisions": decisions,
-        // The page of a member of version 0.2 draws its bar from these two.
+        // The console of version 0.2 draws its progress bar from these two fields.
         "fetching": network.snapshots.fetching(),
         "fetched_bytes": network.snapshots.fetched.bytes,
         "catch_up": raft.catch_up_progress().map(catch_up),
@@ -91,7 +91,7 @@ fn catch_up(progress: CatchUp) -> Value {
     json!({ "text": text, "done": done, "total": total, "is_snapshot": is_snapshot })
 }
 
-/// What this member has decided by itself as a leader.
+/// The decisions that this member has made automatically as the leader.
 fn decisions(raft: &Raft, wording: &dyn Wording, events: &[EventRecord]) -> Vec<Value> {
     let of_leader = events.iter().filter_map(|event| {
         let text = if let Event::Decided(decision) = &event.what {
@@ -240,6 +240,6 @@ pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The number of recent events in a view. It is more than occur between two requests, and the page
-/// keeps earlier ones.
+/// The number of recent events in a view. Fewer than this occur between two requests, and the page
+/// keeps the earlier ones.
 const EVENTS_MAX: usize = 48;

@@ -22,7 +22,7 @@ pub async fn watch_certificates(in_use: Vec<Tls>, metric: &Family<Gauge>) {
     let (mut shown, mut warned_at) = (BTreeSet::new(), clock::now());
     loop {
         let in_use = in_use.clone();
-        // An error means that the member stops.
+        // An error means that the member is stopping.
         let ends = tokio::task::spawn_blocking(move || ends(&in_use)).await.unwrap_or_default();
         let has_changed = ends != shown;
         if has_changed {

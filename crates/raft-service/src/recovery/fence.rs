@@ -78,7 +78,8 @@ pub fn prepare(to: &Path, own_names: &[&str]) -> Result<PathBuf, DirectoryError>
     check_free(to)?;
     let part = with_suffix(to, ".part");
     clear(&part, own_names)?;
-    // A target that exists beside the fence counts as finished, and no rename replaces a mount.
+    // Remove the empty target first: once the fence exists, an existing target counts as a finished
+    // recovery. This also detects a mount point, which a rename can't replace.
     if to.symlink_metadata().is_ok() {
         fs::remove_dir(to).map_err(|error| {
             let text = format!(

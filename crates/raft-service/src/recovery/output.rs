@@ -136,7 +136,7 @@ fn summarize(report: &Report, log: &LogFacts, ids: IdFormat) -> String {
     out
 }
 
-/// The difference of another log to the recovered one.
+/// Describes how another survivor's log differs from the recovered log.
 fn difference(ours: EntryId, theirs: EntryId, (shared, own): (Index, u64)) -> String {
     match own {
         0 => "all of its entries are also in the local log".to_owned(),

@@ -54,8 +54,8 @@ impl Applier {
     ///
     /// # Errors
     ///
-    /// Fails if the state machine does, or if it contains entries that the applier hasn't reached
-    /// yet. The second problem goes away when the node has replayed its log.
+    /// Fails if the state machine returns an error, or if it contains entries that the applier
+    /// hasn't reached yet. The second problem goes away when the node has replayed its log.
     pub fn freeze_state(&self) -> Result<(LogMark, Box<dyn SnapshotSource>), FatalError> {
         if self.held.index > self.reached.index {
             return Err(FatalError::new("the node is still replaying its log; try again shortly"));

@@ -1,9 +1,10 @@
 //! Whether the last entry of a state machine on disk is an entry of its log.
 //!
-//! Such a state machine gets only entries that are durable in the log. So a log that lacks this
-//! entry was lost, set back or replaced, and the state may be of another history. Such a state
-//! answers nothing until a leader has brought the entry, and stops the node if the group turns out
-//! to lack it. A state with records names its history, so a snapshot of another one replaces it.
+//! Such a state machine gets only entries that are durable in the log. So if the log is missing
+//! that entry, the log was lost, rolled back, or replaced, and the state may belong to another log
+//! lineage. The state then serves nothing until a leader has sent the entry, and the node stops if
+//! the group turns out not to have it. A state with records identifies its lineage, so a snapshot
+//! from another lineage replaces it.
 
 use std::sync::Arc;
 

@@ -14,8 +14,8 @@ use super::manifest::{CHUNK_BYTES, ChunkMeta, Manifest};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::file::{read_exact, write_all};
 
-/// Like [`Checksum::of`], but with the instructions of the CPU, because a start and a fetch both
-/// check every chunk.
+/// Like [`Checksum::of`], but uses the CPU's checksum instructions, because both startup and a
+/// fetch check every chunk.
 pub(super) fn checksum(bytes: &[u8]) -> Checksum {
     Checksum::new(crc32_iscsi(bytes))
 }

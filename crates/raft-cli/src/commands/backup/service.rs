@@ -91,14 +91,14 @@ impl Checked {
         let mut unchecked = Vec::new();
         if self.opened.is_none() {
             unchecked.push(
-                "whether the files can be decrypted, and so any --to-revision or --to-time; pass \
-                 --identity to check that"
+                "whether the files can be decrypted, and whether a requested revision or time can \
+                 be restored; pass --identity to check both"
                     .to_owned(),
             );
         }
         if self.audit.unsealed > 0 {
             let count = self.audit.unsealed;
-            unchecked.push(format!("the stored checksum of {count} files that have no seal yet"));
+            unchecked.push(format!("{count} files that don't have a stored checksum yet"));
         }
         unchecked.push(format!(
             "whether {} can decode and apply the data; run its own verify-backup command for that",

@@ -11,7 +11,7 @@ use crate::output::quote::escaped;
 use crate::output::{Fields, Lines, Printable, Table, line, text};
 use crate::server::Server;
 
-/// A response, with the rows that a person sees in its place if it came from a service.
+/// A response, plus the rows that human-readable formats show instead if it came from a service.
 pub(crate) struct ForService<'a> {
     response: &'a dyn Printable,
     titles: &'static [&'static str],

@@ -121,8 +121,8 @@ impl GroupLoop {
         }
     }
 
-    /// Gives callers their snapshot once the log on the disk names it. Before that, a crash would
-    /// leave the snapshot unused, and the node would start from the previous one.
+    /// Responds to callers once the durable log refers to their snapshot. Before that, a crash
+    /// would leave the snapshot unused, and the node would start from the previous one.
     pub(super) fn confirm_snapshots(&mut self) {
         if self.node.state().is_snapshot_recorded() {
             for (snapshot, answer) in self.unrecorded_snapshots.drain(..) {

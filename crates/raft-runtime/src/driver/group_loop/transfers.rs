@@ -10,7 +10,7 @@ use crate::telemetry::event_log::Event;
 impl GroupLoop {
     pub(super) fn begin_transfer(&mut self, now: Time, transfer: Transfer) {
         let Transfer { to, origin, answer } = transfer;
-        // Announcing a pause takes messages, which a group without placement has no use for.
+        // Announcing a pause costs messages, so a group without leader placement skips it.
         let started = if origin == TransferOrigin::Application && self.placement.is_some() {
             self.node.transfer_leadership_for_operator(now, to)
         } else {

@@ -26,8 +26,8 @@ pub(crate) struct Files {
 const SWEEP_BYTES: u64 = 256 << 20;
 
 impl Files {
-    /// Files in the directory of the snapshots of a new member, which goes on with them. See
-    /// [`Values::only_above`] for the threshold.
+    /// Opens the value files in a new member's snapshot directory, where the member keeps using
+    /// them. See [`Values::only_above`] for the threshold.
     pub(super) fn of_member(
         snapshots: &Path,
         threshold_bytes: Option<u64>,

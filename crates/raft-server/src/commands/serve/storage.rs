@@ -110,7 +110,8 @@ pub(super) async fn is_near_other_data(
     Ok(true)
 }
 
-/// A member that may not use files loads all values, and the system may kill it without a word.
+/// A member that isn't allowed to use value files loads all values into memory, and the system may
+/// kill it without warning.
 fn warn_of_values_beyond_memory(config: &Config) {
     let files = fs::read_dir(config.data_dir.join("snapshots")).into_iter().flatten().flatten();
     let blobs = files.filter(|file| file.path().extension().is_some_and(|it| it == "blobs"));

@@ -35,7 +35,7 @@ pub(super) async fn own_view(member: &Member, machine: &Machine) -> Result<View,
     Ok(view)
 }
 
-/// Calls members by their names and hexadecimal IDs.
+/// Identifies members by their names and hexadecimal IDs.
 struct MemberNames<'a>(&'a Member);
 
 impl Wording for MemberNames<'_> {

@@ -16,18 +16,19 @@ use tokio::time::{Instant, sleep};
 use super::{CHECK_INTERVAL, PAUSE_FACTOR, ValueFiles, on_thread};
 use crate::member::Member;
 
-/// The limits of the pause after an attempt that has left values unrepaired.
+/// The shortest and longest pause after an attempt that leaves values unrepaired.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_mins(1);
 
-/// A repair asks for this many blobs at once: 64 MiB at most.
+/// The number of blobs that a repair requests at a time. They add up to at most 64 MiB.
 const REPAIRED_AT_ONCE: usize = 64;
 
-/// The log names each value without a good copy once, and repeats this many at this interval.
+/// Each value without an intact copy is logged once. After that, up to this many are logged again
+/// every [`REPEAT_INTERVAL`].
 pub(super) const REPEATED_MAX: usize = 10;
 const REPEAT_INTERVAL: Duration = Duration::from_mins(1);
 
-/// One attempt names at most this many new values, and leaves the others to the next.
+/// One attempt logs at most this many newly lost values, and leaves the rest to the next attempt.
 const NAMED_MAX: usize = 10_000;
 
 /// Runs for as long as the member does.
@@ -94,7 +95,7 @@ async fn store_copies(values: &Arc<Values>, stored: &mut u64) {
     }
 }
 
-/// The versions that the log has named, by revision and key.
+/// The versions that have already been logged, by revision and key.
 type Named = BTreeSet<(i64, Vec<u8>)>;
 
 /// The result of one attempt.

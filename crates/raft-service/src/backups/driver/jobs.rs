@@ -52,7 +52,7 @@ async fn write_full<M: Member>(
     let Some((task, write_state)) = frozen else { return Ok(None) };
     let mut write_state = Some(write_state);
     on_thread(move || {
-        // Requests get the processor first. Only Linux has a priority for each thread.
+        // Give client requests priority for the CPU. Only Linux has per-thread priorities.
         if cfg!(target_os = "linux") {
             _ = rustix::process::nice(10);
         }
@@ -61,8 +61,8 @@ async fn write_full<M: Member>(
     .await
 }
 
-/// Runs work that may block forever. The runtime would wait for one of its own threads at the end
-/// of the process.
+/// Runs work that may block forever on a dedicated thread. If it ran on one of the runtime's
+/// threads, the runtime would wait for it when the process exits.
 pub(super) async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {

@@ -16,7 +16,7 @@ use crate::clock;
 
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The interval of a member that's waiting to learn the name of its backup series.
+/// How often a member asks its peers while it's waiting to learn the name of its backup series.
 const ASK_INTERVAL_WITHOUT_SERIES: Duration = Duration::from_millis(500);
 
 /// The lag of a peer is out of date after this time.
@@ -114,7 +114,7 @@ fn others(raft: &Raft) -> BTreeMap<NodeId, String> {
     others.map(|(node, other)| (*node, String::from_utf8_lossy(&other.address).into())).collect()
 }
 
-/// Asks the other members, if this one or its cluster has backups.
+/// Asks the other members for their reports, if this member or its cluster has backups.
 pub(in crate::backups) async fn ask_all(member: &impl Member) {
     if member.scheduler().is_none() && !member.may_have_backups() {
         return;
@@ -130,7 +130,7 @@ pub(in crate::backups) async fn ask_all(member: &impl Member) {
     .await;
 }
 
-/// Asks them again and again, and immediately when the leader changes.
+/// Polls the other members periodically, and immediately when the leader changes.
 pub(super) async fn keep_asking<M: Member>(member: &M) {
     let (mut status, mut leader, mut has_warned) = (member.raft().status(), None, false);
     loop {
@@ -149,7 +149,8 @@ pub(super) async fn keep_asking<M: Member>(member: &M) {
                 may_learn && member.scheduler().is_some() && member.state().series.is_none();
             sleep(if awaits_series { ASK_INTERVAL_WITHOUT_SERIES } else { ASK_INTERVAL }).await;
         };
-        // A new leader needs the clocks at once, also while a round waits for a silent peer.
+        // A new leader needs its peers' clocks immediately, so a change of leader restarts the
+        // round, even if the round is still waiting for an unresponsive peer.
         tokio::select! {
             true = changed => leader = member.raft().leader(),
             () = round => {}

@@ -10,7 +10,7 @@ use crate::clock;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A restore outlasts an outage of the backup location of at least two minutes.
+/// A restore keeps retrying for at least two minutes if the backup location is down.
 const ATTEMPTS: usize = 25;
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 

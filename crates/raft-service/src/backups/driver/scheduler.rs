@@ -32,7 +32,7 @@ pub struct Scheduler {
     /// The jobs go on while the member stops.
     jobs: tokio::sync::Mutex<JoinSet<()>>,
     counts: Mutex<Counts>,
-    /// When a failure was last logged, until the backups are whole again.
+    /// When a failure was last logged. It's cleared once the backups have recovered.
     failure_logged_at: Mutex<Option<u64>>,
     first_start: Mutex<FirstStart>,
 }
@@ -61,11 +61,12 @@ pub enum FirstStart {
 }
 
 impl Scheduler {
-    /// The size to give a member's [`Tail`]. An outage that outlasts it costs a full backup.
+    /// The size to give a member's [`Tail`]. If the tail overflows during an outage, a new full
+    /// backup is needed.
     pub const TAIL_BYTES_MAX: usize = 64 << 20;
 
-    /// Prepares the backups of the commands in `tail`, without a request to the backup location.
-    /// Time the commands with [`clock::monotonic_millis`].
+    /// Prepares to back up the commands in `tail`, without contacting the backup location.
+    /// Timestamp the commands with [`clock::monotonic_millis`].
     ///
     /// # Errors
     ///
@@ -127,7 +128,7 @@ impl Scheduler {
         *self.first_start.lock() = FirstStart::Unknown;
     }
 
-    /// Calls the keeper with the facts of this moment.
+    /// Calls the keeper with the member's current facts.
     pub(super) fn ask<T>(
         &self,
         member: &impl Member,
