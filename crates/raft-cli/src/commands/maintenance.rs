@@ -14,7 +14,7 @@ use crate::client::{Client, Connection, EndpointResult};
 use crate::commands::endpoint::{Targets, current_targets};
 use crate::error::CliError;
 use crate::output::responses::Downgraded;
-use crate::output::{Format, Report};
+use crate::output::{Format, Report, print_line};
 
 /// The commands about alarms.
 #[derive(Debug, Subcommand)]
@@ -89,24 +89,25 @@ pub(crate) const DEFRAG_TIMEOUT: Duration = Duration::from_hours(1);
 /// Runs `defrag`.
 pub(crate) async fn defrag(client: &Client, args: &DefragArgs) -> Result<Report, CliError> {
     let Targets { client, mut problems } = current_targets(client, args.cluster).await?;
-    let mut lines = Vec::new();
-    // The endpoints are defragmented one at a time, because a member of etcd does not answer
-    // meanwhile, and a member of raftd is slower.
+    // The endpoints are defragmented one at a time, because defragmenting blocks an etcd member and
+    // slows down a raftd member. That can take minutes, so each is reported when it finishes.
     for endpoint in client.endpoints() {
         let one =
             client.with_endpoints(vec![endpoint.clone()]).with_default_timeout(DEFRAG_TIMEOUT);
         for EndpointResult { endpoint, result, took } in one.each(defragment).await {
             match result {
-                Ok(()) => lines.push(format!(
-                    "Finished defragmenting etcd member[{endpoint}]. took {took:?}\n"
-                )),
+                Ok(()) => {
+                    print_line(&format!(
+                        "Finished defragmenting etcd member[{endpoint}]. took {took:?}"
+                    ))?;
+                }
                 Err(failure) => problems.push(format!(
                     "failed to defragment etcd member[{endpoint}]. took {took:?}: {failure}"
                 )),
             }
         }
     }
-    Ok(Report { output: lines.concat().into(), problems, ..Report::default() })
+    Ok(Report { problems, ..Report::default() })
 }
 
 /// Asks one member to defragment its store.
