@@ -283,7 +283,9 @@ impl Leader {
         if is_confirmed && index >= self.term_start {
             mark!("read-confirmed-by-its-request");
             self.answer_read(state, out, reader, index);
-        } else if self.on_read(state, reader).is_err() {
+        } else if self.on_read(state, reader).is_err() && !self.reads.contains(reader) {
+            // A follower retries when a round takes long. Refusing the retry would fail reads that
+            // are about to be confirmed, and could do so for one batch after another.
             mark!("read-refused-for-peer");
             let response = ReadIndexResponse { batch, index: None };
             state.send(out, node, epoch, Body::ReadIndexResponse(response));

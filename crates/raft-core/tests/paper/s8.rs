@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raft_core::{
-    Body, ClockBound, Entry, HardState, Index, Message, Notice, Payload, ReadError,
+    Body, ClockBound, Entry, HardState, Index, Message, Notice, Payload, ReadError, ReadIndex,
     ReadIndexResponse, ReadMode, RoleName, Term, Ticket,
 };
 
@@ -166,6 +166,21 @@ fn s6_4_a_refusal_fails_only_its_own_batch() {
     let failed = Notice::ReadFailed { ticket: Ticket::new(8), error: ReadError::LeaderChanged };
     assert!(follower.notices.contains(&failed), "{:?}", follower.notices);
     assert_eq!((ready(&follower, 7), ready(&follower, 8)), (Some(1), None));
+}
+
+/// A leader with a full queue refuses new requests, but not the retry of one that is in the queue.
+#[test]
+fn s6_4_a_full_queue_does_not_refuse_a_retry() {
+    let mut config = Bench::config(1, 5);
+    config.limits.waiting_reads_max = 1;
+    let mut leader = Bench::on_disk(config, Bench::new(5).disk);
+    leader.wins();
+    let refused = [1, 1, 2].map(|batch| {
+        let refusal = Body::ReadIndexResponse(ReadIndexResponse { batch, index: None });
+        let sent = leader.hears(2, 1, Body::ReadIndex(ReadIndex { batch }));
+        sent.iter().any(|message| message.body == refusal)
+    });
+    assert_eq!(refused, [false, false, true]);
 }
 
 /// A bounded read counts the age of an index from that index's own request, not from a later one.

@@ -59,6 +59,12 @@ impl Reads {
         self.count += 1;
     }
 
+    /// Whether this reader is already waiting for its index.
+    pub(crate) fn contains(&self, reader: Reader) -> bool {
+        let started = self.in_flight.iter().flat_map(|batch| &batch.readers);
+        started.chain(&self.waiting).any(|known| *known == reader)
+    }
+
     /// Whether there are reads that no round serves yet.
     pub(crate) const fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
