@@ -175,3 +175,20 @@ fn a_purge_waits_for_an_older_build_only_until_the_log_is_known_to_be_further() 
     manager.remove_old(GROUP);
     assert_eq!((manager.list_of(GROUP).len(), manager.is_purging(GROUP)), (1, false));
 }
+
+#[test]
+fn a_purge_that_waits_for_a_reader_does_not_rewrite_files_after_every_snapshot() {
+    let node = Node::default();
+    let manager = node.start();
+    let reader = manager.open_source(GROUP, record(&manager, 2, &[100]).unwrap().id);
+    record(&manager, 3, &numbers(0..12)).unwrap();
+    manager.purge_blobs(GROUP);
+    manager.remove_old(GROUP);
+    let files = node.blob_files();
+    record(&manager, 4, &numbers(1..12)).unwrap();
+    manager.remove_old(GROUP);
+    assert!(manager.is_purging(GROUP) && node.blob_files() == files);
+    drop(reader);
+    manager.remove_old(GROUP);
+    assert_eq!((manager.is_purging(GROUP), node.find(0), node.find(100)), (false, None, None));
+}

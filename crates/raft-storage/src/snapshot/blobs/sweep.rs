@@ -33,6 +33,9 @@ pub(super) enum LastFetch {
 pub(super) struct Purge {
     index: Index,
     hold: HoldNumber,
+    /// Whether the garbage that no reader held has been removed once. A reader can keep the purge
+    /// waiting indefinitely, so the files aren't rewritten again until the readers are gone.
+    has_made_first_pass: bool,
 }
 
 /// How far a sweep goes.
@@ -61,8 +64,8 @@ struct Usage {
 }
 
 /// The files to copy, in order: the emptiest, until all take at most 1.4 times what is live, and
-/// the small ones if there are many. A purge copies each file with garbage.
-fn to_copy(mut files: Vec<Usage>, full_bytes: u64, is_purging: bool) -> Vec<Usage> {
+/// the small ones if there are many. A thorough sweep copies each file with garbage.
+fn to_copy(mut files: Vec<Usage>, full_bytes: u64, is_thorough: bool) -> Vec<Usage> {
     let share = |usage: &Usage| (u128::from(usage.live) << 32) / u128::from(usage.bytes.max(1));
     files.sort_by_key(share);
     let live: u64 = files.iter().map(|usage| usage.live).sum();
@@ -70,7 +73,7 @@ fn to_copy(mut files: Vec<Usage>, full_bytes: u64, is_purging: bool) -> Vec<Usag
     let is_small = |usage: &Usage| usage.bytes < full_bytes / SMALL_FILES;
     let joins = files.iter().filter(|usage| is_small(usage)).count() as u64 >= SMALL_FILES;
     files.retain(|usage| {
-        let allowed = if is_purging { 0 } else { 2 * live / 5 };
+        let allowed = if is_thorough { 0 } else { 2 * live / 5 };
         let is_chosen = garbage > allowed || joins && is_small(usage);
         garbage -= if is_chosen { usage.bytes - usage.live } else { 0 };
         is_chosen
@@ -131,7 +134,8 @@ impl Blobs {
     /// run meanwhile.
     pub(in crate::snapshot) fn purge(&self, group: GroupId, before: Index) {
         self.with(group, |stock| {
-            let purge = Purge { index: before, hold: stock.holds.newest() };
+            let hold = stock.holds.newest();
+            let purge = Purge { index: before, hold, has_made_first_pass: false };
             (stock.last_fetch, stock.purge) = (LastFetch::None, Some(purge));
         });
     }
@@ -202,10 +206,18 @@ impl Blobs {
         }
         // A tight disk gets each copy in a file of its own, which would join nothing.
         let full_bytes = if self.is_tight() { 0 } else { self.file_bytes() };
-        let (mut chosen, free) = (to_copy(alive, full_bytes, purge.is_some()), self.free_bytes());
+        let is_thorough = purge.is_some_and(|purge| {
+            !purge.has_made_first_pass || is_outlived(purge) || self.is_tight()
+        });
+        let (mut chosen, free) = (to_copy(alive, full_bytes, is_thorough), self.free_bytes());
         // Copies that do not fit come last, because the others make room for them.
         chosen.sort_by_key(|usage| (usage.live >= free).then_some(usage.live));
         let has_more = self.copy(group, &chosen)?;
+        if !has_more {
+            self.with(group, |stock| {
+                stock.purge = purge.map(|purge| Purge { has_made_first_pass: true, ..purge });
+            });
+        }
         if ends_purge && !has_more {
             if has_suspects {
                 let text = "cannot copy a file that contains a corrupted blob; write an entry to \
