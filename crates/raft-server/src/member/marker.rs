@@ -82,9 +82,11 @@ pub(crate) fn remove_all(directory: &Path) -> io::Result<()> {
     [CAUGHT_UP, CORRUPT, VALUE_FILES].into_iter().try_for_each(|name| write(directory, name, false))
 }
 
-/// Copies the marker `CORRUPT` to the directory that has a copy of the data.
-pub(crate) fn copy_alarm(from: &Path, to: &Path) -> io::Result<()> {
-    write(to, CORRUPT, from.join(CORRUPT).exists())
+/// Copies the markers that describe the data to the directory that has a copy of that data.
+pub(crate) fn copy_with_data(from: &Path, to: &Path) -> io::Result<()> {
+    [CORRUPT, VALUE_FILES]
+        .into_iter()
+        .try_for_each(|name| write(to, name, from.join(name).exists()))
 }
 
 /// Sets or clears a marker durably.

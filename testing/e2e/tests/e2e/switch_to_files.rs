@@ -9,6 +9,7 @@ use raft_api::etcdserverpb::{self as pb, request_op};
 use raft_tests::{Cluster, Settings, eventually, http, run};
 
 use crate::incremental_snapshots::metric;
+use crate::recovery::recover_member;
 
 const VALUE_BYTES: usize = 10_000;
 const KEYS: usize = 20;
@@ -102,6 +103,17 @@ async fn a_running_member_switches_and_stays_switched_until_a_flag_turns_files_o
     let marker = cluster.data_dir(0).join("VALUE_FILES");
     eventually("the marker is gone", async || if marker.exists() { Err("no") } else { Ok(()) })
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovered_member_stays_switched() {
+    let mut cluster = launch(&[&[AUTO, SMALL_CACHE], &[AUTO]]);
+    write(&cluster, 0..KEYS).await;
+    cluster.log(0).wait_for(0, SWITCHED).await;
+    cluster.kill_all().await;
+    assert!(recover_member(&mut cluster, 0, &[]).await.join("VALUE_FILES").exists());
+    cluster.launch(0);
+    has_values(&cluster, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -107,7 +107,7 @@ pub(super) fn copy_as_new_cluster(
     let identity = Identity { cluster, peer };
     let forced = force_new_cluster_with(source, &mut target, identity, term, plan.salvaged_to)
         .map_err(|error| unfinished(StartError::Refound(Box::new(error))))?;
-    crate::member::marker::copy_alarm(plan.from, part).map_err(failed(part))?;
+    crate::member::marker::copy_with_data(plan.from, part).map_err(failed(part))?;
     let done = Recovered {
         cluster,
         number,
