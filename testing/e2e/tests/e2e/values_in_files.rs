@@ -464,7 +464,7 @@ async fn a_start_without_the_flag_names_it_as_the_remedy_for_a_damaged_value() {
     spoil(&cluster, 7);
     cluster.set_flags(0, &[format!("{FLAG}=false")]);
     let ended = run(&cluster.arguments(0), &[]).await;
-    assert!(format!("{ended:?}").contains("start with --incremental-snapshots to"), "{ended:?}");
+    assert!(format!("{ended:?}").contains("start without --incremental-snapshots"), "{ended:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
