@@ -11,6 +11,7 @@ pub(crate) mod backups;
 pub(crate) mod clones;
 mod cluster_flag;
 pub(crate) mod corruption_check;
+pub(crate) mod defrag;
 pub(crate) mod discovery;
 pub(crate) mod downgrade;
 pub(crate) mod fitness;
@@ -128,6 +129,7 @@ pub struct Member {
     /// Whether its next snapshot is incremental.
     pub(crate) gives_blobs: Arc<AtomicBool>,
     pub(crate) value_files: ValueFiles,
+    pub(crate) defrag_queue: defrag::queue::DefragQueue,
     pub(crate) process: Arc<survey::Process>,
     /// Becomes `true` when the member is stopping, which ends all streaming responses.
     pub stopping: watch::Sender<bool>,

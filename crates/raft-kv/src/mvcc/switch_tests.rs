@@ -159,14 +159,20 @@ fn compacted_values_do_not_count_for_the_threshold() {
 
 #[test]
 fn a_store_waits_for_disk_space_and_never_switches_back() {
+    thread_local!(static REPORTS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
     let files = Files::default();
     files.used_bytes.store(u64::MAX, Relaxed);
-    let store = switching_above(0, &files);
-    apply(&store, &put(b"k", &vec![1; 2 << 20]));
-    assert!(store.values().is_none() && store.offered_values().unwrap().awaited_space().is_some());
+    let values = Values::new(Box::new(files.clone()), 0).only_above(Some(0));
+    let store = SharedStore::new();
+    store.keep_values_in(Arc::new(values.on_postponed_switch(|_| REPORTS.set(REPORTS.get() + 1))));
+    for byte in [0, 1] {
+        apply(&store, &put(b"k", &vec![byte; 2 << 20]));
+        assert!(store.values().is_none());
+        assert_eq!(REPORTS.get(), 1);
+    }
     files.used_bytes.store(0, Relaxed);
     apply(&store, &put(b"k", &[2; 2000]));
-    assert!(store.values().is_some_and(|values| values.awaited_space().is_none()));
+    assert!(store.values().is_some());
     store.clone().restore(&mut *SharedStore::new().snapshot().unwrap()).unwrap();
     assert!(frozen(&store).held.is_some());
 }

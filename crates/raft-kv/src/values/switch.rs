@@ -9,8 +9,8 @@
 //! The switch changes nothing that a client or a snapshot's reader can observe, so the nodes of a
 //! cluster may decide differently. A store never switches back.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use super::Values;
 
@@ -23,13 +23,18 @@ const SPARE_BYTES: u64 = 1 << 30;
 pub(super) struct Switch {
     is_on: AtomicBool,
     threshold_bytes: u64,
-    /// The free space that the last postponed switch needed, or zero.
-    needed_bytes: AtomicU64,
+    is_postponed: AtomicBool,
+    report_postponed: fn(u64),
 }
 
 impl Switch {
     pub(super) const fn on() -> Self {
-        Self { is_on: AtomicBool::new(true), threshold_bytes: 0, needed_bytes: AtomicU64::new(0) }
+        Self {
+            is_on: AtomicBool::new(true),
+            threshold_bytes: 0,
+            is_postponed: AtomicBool::new(false),
+            report_postponed: |_| {},
+        }
     }
 }
 
@@ -73,7 +78,7 @@ impl Values {
     #[must_use]
     pub fn only_above(self, threshold_bytes: Option<u64>) -> Self {
         let Some(threshold_bytes) = threshold_bytes else { return self };
-        let switch = Switch { is_on: AtomicBool::new(false), threshold_bytes, ..Switch::on() };
+        let switch = Switch { is_on: AtomicBool::new(false), threshold_bytes, ..self.switch };
         Self { switch, ..self }
     }
 
@@ -82,9 +87,12 @@ impl Values {
         self.switch.is_on.load(Relaxed)
     }
 
-    /// The free disk space that the store needs, if it's waiting for that to switch.
-    pub fn awaited_space(&self) -> Option<u64> {
-        Some(self.switch.needed_bytes.load(Relaxed)).filter(|bytes| *bytes > 0 && !self.is_in_use())
+    /// Calls `report` with the free disk space that a switch needs, when the store starts to wait
+    /// for that space.
+    #[must_use]
+    pub fn on_postponed_switch(mut self, report: fn(u64)) -> Self {
+        self.switch.report_postponed = report;
+        self
     }
 
     pub(crate) fn switch_on(&self) {
@@ -95,9 +103,11 @@ impl Values {
     pub(crate) fn decide(&self, size: Size) -> Decision {
         let decision = decide(size, self.switch.threshold_bytes, || self.files.free_bytes());
         match decision {
-            Decision::Stay => self.switch.needed_bytes.store(0, Relaxed),
+            Decision::Stay => self.switch.is_postponed.store(false, Relaxed),
             Decision::Postpone { needed_bytes } => {
-                self.switch.needed_bytes.store(needed_bytes, Relaxed);
+                if !self.switch.is_postponed.swap(true, Relaxed) {
+                    (self.switch.report_postponed)(needed_bytes);
+                }
             }
             Decision::Switch => self.switch_on(),
         }

@@ -1,7 +1,5 @@
 //! The Maintenance service: Status, backups, and what needs no work in a store like this one.
 
-use std::sync::Arc;
-
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::etcdserverpb::alarm_request::AlarmAction;
@@ -15,9 +13,9 @@ use super::Api;
 use super::backup::{self, BackupFormat, BackupStream};
 use crate::auth::{Caller, Opener};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION, PRODUCT_VERSION};
+use crate::frontend::grpc::deadline;
 use crate::member::corruption_check::{HASH_OF_IDS, hash};
-use crate::member::incremental_snapshots::erase_deleted_values;
-use crate::member::{Member, trouble};
+use crate::member::{defrag, trouble};
 
 #[async_trait]
 impl Maintenance for Api {
@@ -106,7 +104,7 @@ impl Maintenance for Api {
 
     async fn defragment(
         &self,
-        _: Request<pb::DefragmentRequest>,
+        request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         // The store frees memory by itself. The disk is freed by the next snapshot, for which only
         // a full disk cannot wait. Deleted values could stay in their files for ever.
@@ -115,7 +113,9 @@ impl Maintenance for Api {
             raft.compact_log();
         }
         if self.0.store.values().is_some() {
-            defragment_files(&self.0).await?;
+            let limit = request.metadata().get("grpc-timeout");
+            let time_left = limit.map(|limit| deadline::read(limit.as_bytes())).transpose()?;
+            defrag::run_for_client(&self.0, time_left).await?;
         }
         // The answer of etcd has no header.
         Ok(Response::new(pb::DefragmentResponse { header: None }))
@@ -180,18 +180,4 @@ impl Maintenance for Api {
         let header = self.0.header(self.0.store.revision());
         Ok(Response::new(pb::DowngradeResponse { header, version: CLUSTER_VERSION.to_owned() }))
     }
-}
-
-/// Erases the deleted values, and returns when that is done. As with etcd, `defrag --cluster`
-/// therefore works on one member at a time, and the work goes on if the caller gives up.
-async fn defragment_files(member: &Arc<Member>) -> Result<(), Status> {
-    let erasing = tokio::spawn(erase_deleted_values(Arc::clone(member)));
-    // The work waits indefinitely for a quorum, so tell the caller now if there is none.
-    member.log.linearizable().await?;
-    if erasing.await.unwrap_or(false) {
-        return Ok(());
-    }
-    Err(Status::failed_precondition(
-        "etcdserver: defrag could not erase all of the deleted values; see the member's log",
-    ))
 }

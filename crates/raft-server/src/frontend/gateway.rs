@@ -171,7 +171,8 @@ fn call(path: &str, headers: &HeaderMap) -> Request<Body> {
     let metadata = headers.iter().filter_map(|(name, value)| {
         let name = name.as_str();
         let given = name.strip_prefix("grpc-metadata-").filter(|name| !is_reserved(name));
-        let name = given.or_else(|| (name == AUTHORIZATION).then_some(name))?;
+        let is_passed_on = name == AUTHORIZATION || name == "grpc-timeout";
+        let name = given.or_else(|| is_passed_on.then_some(name))?;
         Some((HeaderName::from_bytes(name.as_bytes()).ok()?, value.clone()))
     });
     request.headers_mut().extend(metadata);

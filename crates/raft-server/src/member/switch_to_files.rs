@@ -19,8 +19,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::{Config, ValuePlacement};
 use crate::member::Member;
+use crate::member::defrag::defrag_full_disk;
+use crate::member::defrag::queue::respond_to_peers;
 use crate::member::fitness::lead_only_while_applying;
-use crate::member::incremental_snapshots::defrag_full_disk;
 use crate::member::marker::{Marker, VALUE_FILES};
 use crate::member::values::{self, on_thread};
 
@@ -60,24 +61,25 @@ pub(crate) async fn follow(member: Arc<Member>) {
         values::mend(Arc::clone(&member), Arc::clone(&values)),
         lead_only_while_applying(Arc::clone(&member), Arc::clone(&values)),
         defrag_full_disk(Arc::clone(&member)),
+        respond_to_peers(Arc::clone(&member)),
     );
 }
 
 async fn wait_for_switch(member: &Member, values: &Values) {
-    let mut was_waiting = false;
     while !values.is_in_use() {
-        let needed_bytes = values.awaited_space();
-        if needed_bytes.is_some() && !was_waiting {
-            tracing::warn!(
-                needed_bytes,
-                "keeping large values in memory, because the disk has too little free space for \
-                 value files; free up space, or see docs/server/sizing.md#keep-all-values-in-memory"
-            );
-        }
-        was_waiting = needed_bytes.is_some();
         // The first values that wait for their file end this wait early.
         _ = timeout(CHECK_INTERVAL, member.value_files.writer.notified()).await;
     }
+}
+
+/// Called at the moment of the decision, because a member that is loading a large snapshot may run
+/// out of memory before any of its tasks start.
+pub(super) fn log_postponed_switch(needed_bytes: u64) {
+    tracing::warn!(
+        needed_bytes,
+        "keeping large values in memory, because the disk has too little free space for value \
+         files; free up space, or see docs/server/sizing.md#keep-all-values-in-memory"
+    );
 }
 
 fn log_switch(config: &Config) {

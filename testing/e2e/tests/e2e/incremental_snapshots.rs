@@ -1,8 +1,11 @@
 //! `--incremental-snapshots`: large values are stored and sent once, and nothing else notices.
 
 use std::fs;
+use std::time::Duration;
 
 use raft_api::etcdserverpb as pb;
+use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use raft_api::tonic::Request;
 use raft_tests::{Cluster, Settings, eventually, http, run};
 
 use crate::recovery::recover_member;
@@ -171,6 +174,33 @@ async fn defrag_erases_a_deleted_value_from_the_files() {
     assert!(!has(&value(7, 0)), "the call returns only when the member is done");
     cluster.log(0).wait_for(from, "has erased the deleted values").await;
     assert!(has(&value(7, 1)));
+}
+
+/// A backup that nobody reads keeps the first member's `defrag` from finishing.
+#[tokio::test(flavor = "multi_thread")]
+async fn members_defragment_in_turn_and_a_call_with_a_deadline_succeeds_meanwhile() {
+    let cluster = filled(2).await;
+    for key in 0..8 {
+        cluster.client(0).write(&format!("long{key}"), &value(key, 0).repeat(12)).await.unwrap();
+    }
+    let mut suspended = MaintenanceClient::connect(cluster.url(0)).await.unwrap();
+    let mut backup = suspended.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    backup.message().await.unwrap();
+    let defragment = async |member| {
+        let mut client = MaintenanceClient::connect(cluster.url(member)).await.unwrap();
+        let mut request = Request::new(pb::DefragmentRequest {});
+        request.set_timeout(Duration::from_secs(3));
+        client.defragment(request).await
+    };
+    let from = [0, 1].map(|member| cluster.log(member).len());
+    eventually("a call succeeds", async || defragment(0).await).await;
+    eventually("a call succeeds", async || defragment(1).await).await;
+    cluster.log(1).wait_for(from[1], "defrag will start when the other members").await;
+    assert!(!cluster.log(1).lines()[from[1]..].iter().any(|line| line.contains("has erased")));
+    drop((backup, suspended));
+    for member in [0, 1] {
+        cluster.log(member).wait_for(from[member], "has erased").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
