@@ -8,6 +8,7 @@ pub(crate) mod call;
 mod cluster;
 mod election;
 pub mod encoding;
+pub(crate) mod grpc_timeout;
 pub mod health;
 pub(crate) mod kv;
 mod lease;

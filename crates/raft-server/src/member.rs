@@ -129,7 +129,6 @@ pub struct Member {
     /// Whether its next snapshot is incremental.
     pub(crate) gives_blobs: Arc<AtomicBool>,
     pub(crate) value_files: ValueFiles,
-    pub(crate) defrag_queue: defrag::queue::DefragQueue,
     pub(crate) process: Arc<survey::Process>,
     /// Becomes `true` when the member is stopping, which ends all streaming responses.
     pub stopping: watch::Sender<bool>,

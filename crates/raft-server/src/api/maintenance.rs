@@ -9,11 +9,10 @@ use raft_api::tonic::{Request, Response, Status, async_trait};
 use raft_kv::{KeysHash, Large};
 use raft_runtime::{RoleName, SyncMode};
 
-use super::Api;
 use super::backup::{self, BackupFormat, BackupStream};
+use super::{Api, grpc_timeout};
 use crate::auth::{Caller, Opener};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION, PRODUCT_VERSION};
-use crate::frontend::grpc::deadline;
 use crate::member::corruption_check::{HASH_OF_IDS, hash};
 use crate::member::{defrag, trouble};
 
@@ -114,7 +113,7 @@ impl Maintenance for Api {
         }
         if self.0.store.values().is_some() {
             let limit = request.metadata().get("grpc-timeout");
-            let time_left = limit.map(|limit| deadline::read(limit.as_bytes())).transpose()?;
+            let time_left = limit.map(|limit| grpc_timeout::read(limit.as_bytes())).transpose()?;
             defrag::run_for_client(&self.0, time_left).await?;
         }
         // The answer of etcd has no header.

@@ -42,7 +42,6 @@ use crate::frontend::listener::Listener;
 use crate::frontend::worker_pool::WorkerPool;
 use crate::member::backups;
 use crate::member::corruption_check::compare_data;
-use crate::member::defrag::queue::DefragQueue;
 use crate::member::fitness::{Fitness, Reason};
 use crate::member::freshness::{CatchUp, follow_cluster};
 use crate::member::incremental_snapshots;
@@ -429,7 +428,6 @@ fn start_node(
         decisions: Decisions::default(),
         gives_blobs,
         value_files,
-        defrag_queue: DefragQueue::default(),
         process,
         stopping: watch::Sender::new(false),
     });

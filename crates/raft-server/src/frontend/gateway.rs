@@ -39,9 +39,10 @@ use tokio::time::timeout;
 
 use self::answers::{Answers, Piece};
 use crate::api::encoding::framing::{framed, message_len, too_long};
+use crate::api::grpc_timeout;
 use crate::api::memory_budget::Reservation;
 use crate::frontend::connection_info::Client;
-use crate::frontend::grpc::{IncomingBody, Services, deadline};
+use crate::frontend::grpc::{IncomingBody, Services};
 use crate::member::HAS_LEADER;
 
 pub(crate) use self::websocket::{accept, is_websocket};
@@ -122,7 +123,7 @@ pub(crate) async fn answer(
     });
     let answering = begin(calling, method, reservation);
     let Some(limit) = parts.headers.get("grpc-timeout") else { return answering.await };
-    match deadline::read(limit.as_bytes()) {
+    match grpc_timeout::read(limit.as_bytes()) {
         Ok(limit) => {
             let answer = timeout(limit, answering).await;
             let exceeded = || refuse(&Status::deadline_exceeded("context deadline exceeded"));

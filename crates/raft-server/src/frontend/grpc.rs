@@ -9,7 +9,7 @@
 
 pub(crate) mod compression;
 mod credentials;
-pub(crate) mod deadline;
+mod deadline;
 mod deep_txn;
 mod go_status;
 mod kv_fast_path;
@@ -46,6 +46,7 @@ use crate::api::Api;
 use crate::api::call::Origin;
 use crate::api::encoding::response::charged;
 use crate::api::encoding::{GRPC_ENCODING, GRPC_STATUS, Reply};
+use crate::api::grpc_timeout;
 use crate::api::memory_budget::Reservation;
 use crate::auth::{ACCESS, audit};
 use crate::frontend::connection_info::Client;
@@ -127,7 +128,7 @@ impl Services {
     ) -> PendingReply {
         let method = self.begin(incoming.head.path(), incoming.head.field(API_VERSION));
         let timer = method.as_ref().and_then(MethodMetrics::answer_timer);
-        let limit = incoming.head.field("grpc-timeout").map(deadline::read).transpose();
+        let limit = incoming.head.field("grpc-timeout").map(grpc_timeout::read).transpose();
         let answering = match limit {
             Ok(None) => self.answer_call(incoming, client, method),
             Ok(Some(limit)) => {

@@ -26,7 +26,8 @@ use raft_api::tonic::Status;
 use tokio::time::Instant;
 
 use crate::api::encoding::Reply;
-use crate::frontend::grpc::{IncomingBody, IncomingRequest, deadline};
+use crate::api::grpc_timeout;
+use crate::frontend::grpc::{IncomingBody, IncomingRequest};
 use crate::member::NO_LEADER_YET;
 
 /// The latest calls that were reset and haven't come back, oldest first.
@@ -79,7 +80,7 @@ impl Call {
         if !is_retried(head.field("user-agent")?, message) {
             return None;
         }
-        let time_left = head.field("grpc-timeout").map(deadline::read).transpose().ok()?;
+        let time_left = head.field("grpc-timeout").map(grpc_timeout::read).transpose().ok()?;
         let mut hasher = DefaultHasher::new();
         (from, head.path(), message).hash(&mut hasher);
         Some(Self {

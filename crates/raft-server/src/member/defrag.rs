@@ -4,7 +4,7 @@
 //! stay on disk indefinitely. `defrag` takes a snapshot and rewrites every file that has any
 //! garbage. It runs when a client asks for it, and by itself when the disk is nearly full.
 
-pub(crate) mod queue;
+pub(super) mod queue;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(crate) async fn run_for_client(
 ) -> Result<(), Status> {
     let own = Arc::clone(member);
     let erasing = tokio::spawn(async move {
-        let _turn = own.defrag_queue.wait_for_turn(&own.raft).await;
+        let _turn = own.value_files.defrag_queue.wait_for_turn(&own.raft).await;
         erase_deleted_values(Arc::clone(&own)).await
     });
     let outcome = async {

@@ -20,6 +20,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::member::Member;
+use crate::member::defrag::queue::DefragQueue;
 use crate::member::self_join::Doorkeeper;
 
 /// What the state machine of such a member gets, before the member exists.
@@ -93,6 +94,7 @@ pub(crate) struct ValueFiles {
     pub(super) mended: AtomicU64,
     /// Why the last write has failed.
     write_error: Mutex<Option<String>>,
+    pub(super) defrag_queue: DefragQueue,
 }
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -84,7 +84,7 @@ async fn ask_if_busy(raft: &Raft, node: NodeId) -> Option<Counts> {
 
 /// Tells the other members this member's counts, for as long as the member runs.
 pub(crate) async fn respond_to_peers(member: Arc<Member>) {
-    let (queue, mut requests) = (&member.defrag_queue, member.raft.serve_topic(TOPIC));
+    let (queue, mut requests) = (&member.value_files.defrag_queue, member.raft.serve_topic(TOPIC));
     while let Some(request) = requests.next().await {
         let received = queue.received.load(Ordering::Relaxed);
         let finished = queue.finished.load(Ordering::Relaxed);
