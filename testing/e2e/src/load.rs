@@ -4,12 +4,13 @@
 use std::ops::{Deref, DerefMut};
 
 use raft_api::etcdserverpb::RangeResponse;
+use raft_api::tonic::Code;
 use raft_server::judge::Verdict;
 use raft_server::load::{self, Plan};
 use tokio::time::timeout;
 
 use crate::client::{CALL_TIME_MAX, Client};
-use crate::wait::TIMEOUT;
+use crate::wait::{TIMEOUT, eventually};
 
 /// Running writers.
 #[derive(Debug)]
@@ -72,8 +73,19 @@ impl DerefMut for History {
 impl History {
     /// Reads all keys linearizably through one member, and checks them.
     pub async fn check(&self, client: &Client) -> Verdict {
-        let found = client.read_all(&self.prefix, false).await;
-        self.check_answer(&found.unwrap_or_else(|status| panic!("reading all: {status}")))
+        self.check_answer(&self.read(client).await)
+    }
+
+    /// Reads all keys linearizably through one member. A leader change can fail a read at any
+    /// time, so the read is repeated while the member is unavailable.
+    pub async fn read(&self, client: &Client) -> RangeResponse {
+        let found = eventually("the member is available", || async {
+            match client.read_all(&self.prefix, false).await {
+                Err(status) if status.code() == Code::Unavailable => Err(status),
+                found => Ok(found),
+            }
+        });
+        found.await.unwrap_or_else(|status| panic!("reading all: {status}"))
     }
 
     /// Checks the answer of a member. An error that is not in etcd's API is a failure, too.

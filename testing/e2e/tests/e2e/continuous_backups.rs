@@ -11,7 +11,7 @@ use raft_archive::parse_time;
 use raft_kv::{RangeRequest, SharedStore};
 use raft_runtime::{Bytes, FileStorage, GroupId, StateMachine as _, Storage as _};
 use raft_server::member::state_machine::Machine;
-use raft_tests::{Client, Cluster, Load, Settings, eventually, http, raftctl, run};
+use raft_tests::{Client, Cluster, Load, Settings, eventually, http, raftctl, raftd, run};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -482,20 +482,28 @@ async fn an_interrupted_restore_is_not_served_and_can_be_repeated() {
     let bucket = Bucket::start().await;
     let place = Place::of(&bucket);
     let mut cluster = place.cluster(1, &[]).await;
-    cluster.client(0).write("k", "v").await.unwrap();
+    place.wait_for(cluster.client(0).write("k", "v").await.unwrap()).await;
     cluster.stop(0).await;
     cluster.wipe(0);
     bucket.set(Link::Hangs);
+    let mut restore = Command::new(raftd());
+    restore.args(["restore", &place.0]).args(cluster.arguments(0)).envs(place.1.clone());
+    let mut restore = restore.kill_on_drop(true).spawn().unwrap();
     let marker = cluster.data_dir(0).join("RESTORING");
     tokio::select! {
-        output = place.restore(&cluster, 0, &[]) => panic!("{output:?}"),
+        status = restore.wait() => panic!("{status:?}"),
         _ = eventually("the restore has begun", || async { marker.metadata() }) => {}
     }
+    // This waits for the process to exit. Until then it holds the lock on the directory, which can
+    // take a while if the signal finds it in a sync.
+    restore.kill().await.unwrap();
     let refused =
         run(&[cluster.arguments(0), vec!["--backup-url=".to_owned()]].concat(), &[]).await;
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("has an unfinished restore"));
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(error.contains("has an unfinished restore"), "{error}");
     bucket.set(Link::Works);
-    assert!(place.restore(&cluster, 0, &[]).await.status.success());
+    let restored = place.restore(&cluster, 0, &[]).await;
+    assert!(restored.status.success(), "{restored:?}");
     cluster.restart(0).await;
     assert_eq!(cluster.client(0).read_all("k", false).await.unwrap().count, 1);
 }

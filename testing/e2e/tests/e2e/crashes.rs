@@ -1,19 +1,29 @@
 //! Members die at any moment, as `kill -9` makes them. No acknowledged write may be lost, none may
 //! be executed twice, and the service returns.
 
-use raft_tests::{Cluster, History, Load, Verdict};
+use raft_api::etcdserverpb::RangeResponse;
+use raft_tests::{Cluster, History, Load, Verdict, eventually};
 
 /// Checks the history through every member, and compares their data.
+///
+/// A write whose outcome is unknown can still be applied between two reads. If the data differs and
+/// the revision has changed, the comparison therefore starts over.
 pub(super) async fn check_everywhere(cluster: &Cluster, history: &History) -> Verdict {
-    let mut answers = Vec::new();
-    for member in 0..cluster.len() {
-        let answer = cluster.client(member).read_all(&history.prefix, false).await.unwrap();
-        let report = history.check_answer(&answer);
-        answers.push((answer.kvs, report));
-    }
-    answers.dedup();
-    assert_eq!(answers.len(), 1, "all members hold the same");
-    answers.pop().unwrap().1
+    let revision = |answer: &RangeResponse| answer.header.unwrap().revision;
+    eventually("all members hold the same data", || async {
+        let first = history.read(&cluster.client(0)).await;
+        let verdict = history.check_answer(&first);
+        for member in 1..cluster.len() {
+            let answer = history.read(&cluster.client(member)).await;
+            history.check_answer(&answer);
+            if answer.kvs != first.kvs {
+                assert!(revision(&answer) > revision(&first), "member {member} has other data");
+                return Err("a write was applied between two reads");
+            }
+        }
+        Ok(verdict)
+    })
+    .await
 }
 
 /// The leader of three is killed again and again while clients write through all members: each time
