@@ -96,12 +96,17 @@ async fn compact_one_value(client: &Client) {
     client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
 }
 
-async fn until_nine_values_are_left(cluster: &Cluster) {
-    eventually("the files shrink", async || {
+/// Waits until the total size of the first member's value files is in this range.
+async fn until_files_have(cluster: &Cluster, expected: Range<usize>) {
+    eventually(&format!("the files have {expected:?} bytes"), async || {
         let bytes = metric(cluster, 0, "raft_snapshot_blob_file_bytes ").await;
-        if (90_000..100_000).contains(&bytes) { Ok(()) } else { Err(bytes) }
+        if expected.contains(&bytes) { Ok(()) } else { Err(bytes) }
     })
     .await;
+}
+
+async fn until_nine_values_are_left(cluster: &Cluster) {
+    until_files_have(cluster, 90_000..100_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -195,36 +200,31 @@ async fn a_follower_whose_log_waits_for_space_frees_the_values_that_a_client_doe
     let Some(disk) = VolatileDisk::mount() else { return };
     let flags = ["--incremental-snapshots", "--value-cache-bytes=0"].map(str::to_owned).into();
     let disks = vec![disk.path().to_owned()];
-    let cluster = Cluster::start(Settings { disks, flags, ..Settings::default() }).await;
+    let mut cluster = Cluster::start(Settings { disks, flags, ..Settings::default() }).await;
     let request = pb::MoveLeaderRequest { target_id: cluster.member_id(1) };
     let lead = || async { cluster.client(cluster.leader().await).move_leader(request).await };
     eventually("the first member follows", lead).await;
     let (follower, leader) = (cluster.client(0), cluster.client(1));
-    let until_files_have = async |expected: Range<usize>| {
-        eventually(&format!("the files have {expected:?} bytes"), async || {
-            let bytes = metric(&cluster, 0, "raft_snapshot_blob_file_bytes ").await;
-            if expected.contains(&bytes) { Ok(()) } else { Err(bytes) }
-        })
-        .await;
-    };
     // No snapshot names these values, so only the watches keep them.
     for digit in 0..8 {
         follower.write("long", &digit.to_string().repeat(1_200_000)).await.unwrap();
     }
-    until_files_have(9_600_000..usize::MAX).await;
+    until_files_have(&cluster, 9_600_000..usize::MAX).await;
     let _watches = suspended_watches(&cluster).await;
     follower.delete_range(delete("long")).await.unwrap();
     follower.write("3", "v").await.unwrap();
     compact_one_value(&follower).await;
-    disk.set_full(true);
+    // The follower starts a defrag as soon as it notices the full disk. Pausing it ensures that by
+    // then it's missing more entries than it may apply without writing them to its log.
+    cluster.process(0).pause();
     for _ in 0..8 {
         leader.write("other", &"v".repeat(1_200_000)).await.unwrap();
     }
-    disk.set_free_bytes(0);
+    disk.set_full(true);
+    cluster.process(0).resume();
     cluster.log(0).wait_for(0, "defrag is waiting for this member to catch up").await;
-    until_files_have(0..2_000_000).await;
+    until_files_have(&cluster, 0..2_000_000).await;
     disk.set_full(false);
-    disk.set_free_bytes(100 << 30);
     let read = || async { follower.read("other").await };
     assert!(eventually("the follower catches up", read).await.is_some());
 }
