@@ -19,6 +19,7 @@ use tempfile::TempDir;
 
 use crate::binary;
 use crate::client::Client;
+use crate::http::http;
 use crate::process::{Log, ended};
 use crate::proxy::{Network, Route};
 use crate::switch::{PortForward, Switch};
@@ -409,6 +410,27 @@ impl Cluster {
     /// Kills a member with SIGKILL.
     pub async fn kill(&mut self, member: usize) {
         self.supervisor.kill(member).await;
+    }
+
+    /// Kills a follower, and waits until the leader has given up on it. Until then, the leader keeps
+    /// every entry that the follower is missing, so the follower wouldn't need a snapshot.
+    pub async fn kill_until_missed(&mut self, follower: usize) {
+        // A new leader reports all followers as silent until it has published their first response.
+        self.until_leader_reports_silence(follower, false).await;
+        self.kill(follower).await;
+        self.until_leader_reports_silence(follower, true).await;
+    }
+
+    async fn until_leader_reports_silence(&self, follower: usize, is_silent: bool) {
+        let (peer, value) = (self.member_id(follower), u8::from(is_silent));
+        let line = format!("\nraft_peer_is_silent{{peer=\"{peer:x}\"}} {value}\n");
+        eventually(&format!("the leader reports {}", line.trim()), || async {
+            let scrape = http(self.ports.client(self.leader().await), "GET", "/metrics").await;
+            let metrics = scrape.map(|response| response.body).unwrap_or_default();
+            let leads = metrics.contains("\nraft_role{role=\"leader\"} 1\n");
+            if leads && metrics.contains(&line) { Ok(()) } else { Err("not yet") }
+        })
+        .await;
     }
 
     /// Kills all running members with SIGKILL, before waiting for any to be gone.

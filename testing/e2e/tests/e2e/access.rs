@@ -113,8 +113,10 @@ async fn prepare(state: State) -> (Cluster, Client, usize) {
     })
     .await;
     let member = if state == State::Empty { cluster.add_place() } else { (leader + 1) % 3 };
-    if !matches!(state, State::Current | State::Empty) {
-        cluster.kill(member).await;
+    match state {
+        State::Current | State::Empty => {}
+        State::Restoring => cluster.kill_until_missed(member).await,
+        State::Behind | State::Refused | State::Removed => cluster.kill(member).await,
     }
     let root = lock(&client).await;
     root.role_add(pb::AuthRoleAddRequest { name: "secret".to_owned() }).await.unwrap();
@@ -139,12 +141,6 @@ async fn prepare(state: State) -> (Cluster, Client, usize) {
 
 /// Writes until the leader has dropped the entries that a silent member lacks.
 async fn forget_the_log(cluster: &Cluster, root: &Client, leader: usize) {
-    eventually("the leader misses the member", async || {
-        let metrics = http(cluster.ports().client(leader), "GET", "/metrics").await.unwrap().body;
-        let mut silent = metrics.lines().filter(|line| line.starts_with("raft_peer_is_silent"));
-        if silent.any(|line| line.ends_with(" 1")) { Ok(()) } else { Err("it does not yet") }
-    })
-    .await;
     let from = cluster.log(leader).len();
     for _ in 0..60 {
         root.write("filler", "").await.unwrap();

@@ -58,10 +58,8 @@ async fn a_member_behind_the_log_gets_a_compressed_snapshot() {
         ["--snapshot-count=100", "--snapshot-catchup-entries=10", "--snapshot-compression=zstd"];
     let flags = flags.map(str::to_owned).to_vec();
     let mut cluster = Cluster::start(Settings { flags, ..Settings::default() }).await;
-    let leader = cluster.leader().await;
-    let away = (leader + 1) % 3;
-    cluster.kill(away).await;
-    misses_a_member(cluster.ports().client(leader)).await;
+    let away = (cluster.leader().await + 1) % 3;
+    cluster.kill_until_missed(away).await;
 
     // With less than a MiB of state, a snapshot is taken every hundred entries, and little log
     // stays.
@@ -118,14 +116,4 @@ async fn status_and_console_show_how_far_a_member_is_with_a_snapshot_that_is_sen
 /// Where clients reach the members that are not away.
 fn others(cluster: &Cluster, away: usize) -> Vec<String> {
     (0..3).filter(|member| *member != away).map(|member| cluster.url(member)).collect()
-}
-
-/// A leader keeps its log for a member that has answered recently.
-async fn misses_a_member(port: u16) {
-    eventually("the leader misses the member", || async move {
-        let metrics = http(port, "GET", "/metrics").await.unwrap().body;
-        let mut silent = metrics.lines().filter(|line| line.starts_with("raft_peer_is_silent"));
-        if silent.any(|line| line.ends_with(" 1")) { Ok(()) } else { Err("it does not yet") }
-    })
-    .await;
 }
