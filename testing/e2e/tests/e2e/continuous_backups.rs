@@ -63,6 +63,16 @@ impl Place {
         .await
     }
 
+    /// Waits until a sealed file has this revision. The list also shows files that aren't sealed
+    /// yet, which a new leader doesn't count on. A leader uploads only one log file and one full
+    /// backup at a time, so of three files that appear one after the other, one must be sealed.
+    async fn wait_until_sealed(&self, client: &Client, revision: i64) {
+        self.wait_for(revision).await;
+        for _ in 0..2 {
+            self.wait_for(eventually("a write", || client.write("later", "v")).await).await;
+        }
+    }
+
     /// Runs `raftd restore` with the flags of a member, and more.
     async fn restore(&self, cluster: &Cluster, member: usize, more: &[String]) -> Output {
         let words = [&["restore".to_owned(), self.0.clone()][..], &cluster.arguments(member), more];
@@ -167,7 +177,7 @@ async fn restore_after_outages(has_snapshots: bool) {
         let revision = eventually("a write", || client.write("user", "added")).await;
         users.push((name, revision));
         if has_snapshots {
-            place.wait_for(revision).await;
+            place.wait_until_sealed(&client, revision).await;
         }
         bucket.set(Link::Closes);
         cluster
