@@ -412,10 +412,10 @@ impl Cluster {
         self.supervisor.kill(member).await;
     }
 
-    /// Kills a follower, and waits until the leader has given up on it. Until then, the leader keeps
-    /// every entry that the follower is missing, so the follower wouldn't need a snapshot.
+    /// Kills a follower, and waits until the leader has given up on it. Until then, the leader
+    /// keeps every entry that the follower is missing, so the follower wouldn't need a snapshot.
     pub async fn kill_until_missed(&mut self, follower: usize) {
-        // A new leader reports all followers as silent until it has published their first response.
+        // A new leader reports all followers as silent until it publishes their first response.
         self.until_leader_reports_silence(follower, false).await;
         self.kill(follower).await;
         self.until_leader_reports_silence(follower, true).await;
