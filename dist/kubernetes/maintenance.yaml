@@ -6,7 +6,7 @@ spec:
     spec:
       containers:
         - name: raftd
-          image: raftd:0.4.0-maintenance
+          image: raftd:0.5.0-maintenance
           command: [sh, -c, "trap exit TERM; sleep 365d & wait"]
           startupProbe: null
           livenessProbe: null

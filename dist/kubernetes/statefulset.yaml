@@ -90,7 +90,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: raftd}
       containers:
         - name: raftd
-          image: raftd:0.4.0
+          image: raftd:0.5.0
           command:
             - raftd
             - --name=$(POD)

@@ -39,7 +39,7 @@ spec:
     - --snapshot-count=10000
     - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
     - --watch-progress-notify-interval=5s
-    image: raftd:0.4.0
+    image: raftd:0.5.0
     imagePullPolicy: IfNotPresent
     livenessProbe:
       failureThreshold: 8

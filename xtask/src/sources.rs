@@ -15,11 +15,12 @@ pub(crate) struct Release {
 }
 
 /// All released versions, oldest first.
-pub(crate) const RELEASES: [Release; 4] = [
+pub(crate) const RELEASES: [Release; 5] = [
     Release { version: "0.1.0", commit: "9f5ed762fa5e3655f220729d417a318544e76913" },
     Release { version: "0.1.1", commit: "422214cefc44b022af28f773ae47b15379419cbc" },
     Release { version: "0.2.0", commit: "ec49367b14aec7976f090dc34f9cc19999b6e3f6" },
     Release { version: "0.3.0", commit: "ce8dc75ede069d2b97def2fb47080390c54c1903" },
+    Release { version: "0.4.0", commit: "76a80619285f53ddb5ea33088ca696c734f71894" },
 ];
 
 impl Release {

@@ -10,7 +10,7 @@ spec:
     runAsGroup: 0
   containers:
     - name: etcd
-      image: raftd:0.4.0
+      image: raftd:0.5.0
       startupProbe:
         httpGet:
           # A member that has lost a value still serves all other keys, so don't keep restarting it.

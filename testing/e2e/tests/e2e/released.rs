@@ -49,6 +49,11 @@ async fn the_data_of_version_0_3_0_opens_whole() {
     opens_whole("released-0.3.0").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_version_0_4_0_opens_whole() {
+    opens_whole("released-0.4.0").await;
+}
+
 /// Keys, their history, a lease, users and their permissions exist, and the cluster serves
 /// requests. It has other addresses than it had, and one member takes incremental snapshots.
 async fn opens_whole(release: &str) {
