@@ -1,18 +1,11 @@
 # A three-member raftd cluster. Clients in the same namespace connect to http://raftd-client:2379.
-# Before you apply this file, change the image, the join secret, and the volume size.
+# Before you apply this file, change the image and the volume size, and create the secret that new
+# pods need to join the cluster:
+#
+#   kubectl create secret generic raftd --from-literal=ETCD_JOIN_SECRET="$(openssl rand -hex 16)"
 #
 # Connections aren't encrypted. To enable TLS, see docs/server/tls.md. To scale, restore, or recover
 # the cluster, see docs/server/kubernetes.md.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: raftd
-  labels: {app.kubernetes.io/name: raftd}
-# Each entry becomes an environment variable in the pods.
-stringData:
-  # New pods need this secret to join the cluster. Generate your own with `openssl rand -hex 16`.
-  ETCD_JOIN_SECRET: replace-this-with-a-random-text
----
 apiVersion: v1
 kind: Service
 metadata:
@@ -109,6 +102,7 @@ spec:
             # 384 MiB. If you raise the quota, also raise the memory request below.
             - --quota-backend-bytes=402653184
             - --listen-metrics-urls=http://0.0.0.0:2381
+          # Each entry of the secret becomes an environment variable.
           envFrom:
             - secretRef: {name: raftd}
           env:

@@ -1,6 +1,6 @@
 #!/bin/bash
 # A stand-in for the calls of kubectl in the manual. The pod raftd-0 is a process on n1, and so on,
-# with the user, flags and secret of statefulset.yaml. Images and probes are not run.
+# with the user and flags of statefulset.yaml. Images and probes are not run.
 set -euo pipefail
 
 field() { sed -n "s/^ *$1: //p" statefulset.yaml; }
@@ -23,13 +23,14 @@ scale() {
         if [ -e .maintenance ]; then command='sleep infinity'; fi
         on $i install -d -o root -g "$(field fsGroup)" -m 2775 /var/lib/raftd
         on $i systemd-run --quiet --collect --unit pod --property Restart=always \
-            --setenv "ETCD_JOIN_SECRET=$(field ETCD_JOIN_SECRET)" \
+            --setenv "$(< .secret)" \
             setpriv --reuid "$user" --regid "$user" --clear-groups $command
     done
     echo "$1" > .replicas
 }
 
 case "$*" in
+'create secret generic raftd --from-literal='*) echo "${5#*=}" > .secret ;;
 'apply -f statefulset.yaml')
     if [ -e .maintenance ]; then grep -qx 0 .replicas; fi
     rm -f .maintenance

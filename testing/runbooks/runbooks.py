@@ -232,6 +232,8 @@ def install(site: Site, package: Path | None = None) -> None:
 
 def found(site: Site, package: Path | None = None) -> None:
     install(site, package)
+    site.run(THREE, """test "$(systemctl is-enabled raftd)" = disabled
+        test "$(systemctl is-active raftd)" = inactive""")
     site.follow("install.md#start-the-cluster")
     site.follow("install.md#verify-the-result")
     site.verify_service(THREE)

@@ -38,15 +38,19 @@ impl fmt::Debug for JoinSecret {
 /// A listener that sees a proof can try secrets against it, so a short one protects nothing.
 const SECRET_CHARS_MIN: usize = 16;
 
+/// The manifests of earlier releases contain this text, so everyone knows it.
+const PUBLISHED_SECRET: &str = "replace-this-with-a-random-text";
+
 pub(super) fn join_secret(parsed: &mut Parsed) -> Option<JoinSecret> {
     // A secret that was made from a file ends with a line break on some members only.
     let text =
         parsed.text("join-secret").map(str::trim).filter(|text| !text.is_empty())?.to_owned();
+    let remedy = "generate one with: openssl rand -hex 16";
     if text.chars().count() < SECRET_CHARS_MIN {
-        parsed.problems.push(format!(
-            "--join-secret has fewer than {SECRET_CHARS_MIN} characters; generate a longer one \
-             with: openssl rand -hex 16"
-        ));
+        let problem = format!("--join-secret has fewer than {SECRET_CHARS_MIN} characters");
+        parsed.problems.push(format!("{problem}; {remedy}"));
+    } else if text == PUBLISHED_SECRET {
+        parsed.problems.push(format!("--join-secret is a published example; {remedy}"));
     }
     Some(JoinSecret(text))
 }

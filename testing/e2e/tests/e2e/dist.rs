@@ -164,6 +164,41 @@ fn a_member_starts_with_the_settings_of_the_service() {
 }
 
 #[test]
+fn no_published_join_secret_works() {
+    let manifest = include_str!("../../../../dist/kubernetes/statefulset.yaml");
+    assert!(!manifest.contains("kind: Secret"));
+    let flags = ["--join-secret=replace-this-with-a-random-text".to_owned()];
+    let refusal = Config::parse(&flags, &[]).unwrap_err().to_string();
+    assert!(refusal.contains("--join-secret is a published example"), "{refusal}");
+}
+
+/// Runs the package's script with stand-ins for the system's programs, and returns what it asks
+/// them to do with the service.
+#[cfg(unix)]
+async fn actions_of_postinst(arguments: &[&str]) -> Vec<String> {
+    let stand_ins = "getent() { :; }; systemctl() { :; }; act() { echo \"$*\" >&2; }\n";
+    let script = include_str!("../../../../dist/debian/postinst")
+        .replace("deb-systemd-helper", "act")
+        .replace("deb-systemd-invoke", "act")
+        .replace("/run/systemd/system", "/");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("{stand_ins}{script}"), "postinst"]).args(arguments);
+    let output = shell.output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap().lines().map(str::to_owned).collect()
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn the_package_starts_nothing_and_an_upgrade_restarts_only_a_running_service() {
+    assert_eq!(actions_of_postinst(&["configure", ""]).await, ["update-state raftd.service"]);
+    assert_eq!(
+        actions_of_postinst(&["configure", "0.4.0"]).await,
+        ["update-state raftd.service", "try-restart raftd.service"]
+    );
+}
+
+#[test]
 fn the_container_file_builds_the_packages_of_both_programs() {
     let words: Vec<_> = include_str!("../../../../dist/Containerfile").split_whitespace().collect();
     let packages = words.windows(2).filter(|pair| pair[0] == "--package");
