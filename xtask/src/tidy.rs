@@ -38,7 +38,7 @@ pub(crate) enum Rule {
     FirstLine,
     /// Lines of Rust are at most 100 columns.
     LineWidth,
-    /// No file is over 256 KiB.
+    /// No file is over 256 KiB, or 512 KiB for the data of a release.
     FileBytes,
     /// A Rust file is at most 600 lines of code.
     FileLines,

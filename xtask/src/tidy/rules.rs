@@ -7,6 +7,10 @@ use super::{File, Finding, Rule};
 const LINE_COLUMNS_MAX: usize = 100;
 /// Larger files are data, which does not belong in the history of the repository.
 const FILE_BYTES_MAX: usize = 256 * 1024;
+/// The archives of what each release stored. They never change, and the encrypted backups in them
+/// can't be compressed.
+const RELEASED_DATA: &str = "testing/e2e/data/";
+const RELEASED_DATA_BYTES_MAX: usize = 512 * 1024;
 /// A longer file probably has more than one job.
 const FILE_LINES_MAX: usize = 600;
 /// The examples that show how short a program can be.
@@ -35,8 +39,10 @@ pub(super) fn check(file: &File) -> Vec<Finding> {
 }
 
 fn file_bytes(file: &File) -> Option<Finding> {
-    (file.bytes > FILE_BYTES_MAX).then(|| {
-        let message = format!("{} bytes; at most {FILE_BYTES_MAX}", file.bytes);
+    let is_released_data = file.path.starts_with(RELEASED_DATA);
+    let max = if is_released_data { RELEASED_DATA_BYTES_MAX } else { FILE_BYTES_MAX };
+    (file.bytes > max).then(|| {
+        let message = format!("{} bytes; at most {max}", file.bytes);
         Finding::of_file(Rule::FileBytes, &file.path, message)
     })
 }
