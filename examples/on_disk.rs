@@ -3,15 +3,16 @@
 //!
 //! Run `cargo run --example on_disk` more than once to see the data survive a restart.
 #![expect(clippy::print_stdout, reason = "an example shows what it did")]
+use raft_runtime::application::Durable;
 use raft_runtime::{
-    Bytes, Consistency, EntryId, FatalError, FileStorage, Index, Loopback, Raft, RaftConfig,
-    SnapshotCursor, SnapshotError, SnapshotItems, SnapshotSource, StateMachine, Term,
+    Bytes, Consistency, EntryId, FatalError, FileStorage, Loopback, Raft, RaftConfig,
+    SnapshotCursor, SnapshotError, SnapshotItems, SnapshotSource, StateMachine,
 };
 use redb::{Database, ReadableDatabase as _, TableDefinition, WriteTransaction};
 
 const DATA: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("data");
-/// The term and index of the last applied entry.
-const APPLIED: TableDefinition<'_, (), (u64, u64)> = TableDefinition::new("applied");
+/// The node's bookkeeping, which says which log entries the data contains.
+const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("records");
 
 struct OnDisk {
     database: Database,
@@ -20,12 +21,9 @@ struct OnDisk {
 }
 
 impl OnDisk {
-    fn open(path: &str) -> Result<Self, redb::Error> {
+    fn open(path: &str) -> Result<Self, FatalError> {
         let mut machine = Self { database: Database::create(path)?, batch: None };
-        machine.batch()?.open_table(DATA)?;
-        machine.batch()?.open_table(APPLIED)?;
-        machine.commit()?;
-        Ok(machine)
+        machine.commit(&[], true).map(|()| machine)
     }
 
     fn batch(&mut self) -> Result<&WriteTransaction, redb::Error> {
@@ -34,9 +32,32 @@ impl OnDisk {
             none => none.insert(self.database.begin_write()?),
         })
     }
+}
 
-    fn commit(&mut self) -> Result<(), redb::Error> {
+impl Durable for OnDisk {
+    fn records(&self) -> Result<Vec<(u64, Bytes)>, FatalError> {
+        let all = self.database.begin_read()?.open_table(RECORDS)?.range_owned(..)?;
+        all.map(|it| Ok(it.map(|(key, value)| (key.value(), value.value().to_vec().into()))?))
+            .collect()
+    }
+    /// Saves the data and the records in one transaction, so that they still match after a crash.
+    fn commit(&mut self, records: &[(u64, Option<Bytes>)], _sync: bool) -> Result<(), FatalError> {
+        // Opening a table creates it, so that later reads find both tables.
+        self.batch()?.open_table(DATA)?;
+        let mut table = self.batch()?.open_table(RECORDS)?;
+        for (key, value) in records {
+            match value {
+                Some(value) => table.insert(key, &value[..])?,
+                None => table.remove(key)?,
+            };
+        }
+        drop(table);
         Ok(self.batch.take().map_or(Ok(()), WriteTransaction::commit)?)
+    }
+    fn delete(&mut self) -> Result<(), FatalError> {
+        self.batch()?.delete_table(DATA)?;
+        self.batch()?.delete_table(RECORDS)?;
+        self.commit(&[], true)
     }
 }
 
@@ -49,17 +70,8 @@ impl StateMachine for OnDisk {
         let before = table.insert(key, value)?.map(|before| before.value().to_vec());
         Ok(before.unwrap_or_default().into())
     }
-    /// Saves the data and the ID of the last applied entry in one transaction, so that they still
-    /// match after a crash.
-    fn end_batch(&mut self, last: EntryId) -> Result<(), FatalError> {
-        self.batch()?.open_table(APPLIED)?.insert((), (last.term.get(), last.index.get()))?;
-        Ok(self.commit()?)
-    }
-    fn applied(&self) -> EntryId {
-        let read = self.database.begin_read().expect("the database was opened");
-        let table = read.open_table(APPLIED).expect("it was made");
-        let (term, index) = table.get_owned(()).expect("it reads").map_or((0, 0), |id| id.value());
-        EntryId::new(Term::new(term), Index::new(index))
+    fn durable(&mut self) -> Option<&mut dyn Durable> {
+        Some(self)
     }
     fn query(&self, key: &[u8]) -> Bytes {
         let read = self.database.begin_read().expect("the database was opened");
@@ -77,10 +89,7 @@ impl StateMachine for OnDisk {
         }))))
     }
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-        let batch = self.batch().map_err(SnapshotError::io)?;
-        batch.delete_table(DATA).map_err(SnapshotError::io)?;
-        // Recreate the table now, because an empty snapshot has no command that would do it.
-        batch.open_table(DATA).map_err(SnapshotError::io)?;
+        self.batch().map_err(SnapshotError::io)?.delete_table(DATA).map_err(SnapshotError::io)?;
         let mut commands = SnapshotCursor::new(snapshot);
         while let Some(command) = commands.read_item()? {
             self.apply(EntryId::ZERO, &command).map_err(SnapshotError::io)?;
@@ -91,11 +100,9 @@ impl StateMachine for OnDisk {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let machine = OnDisk::open("on-disk.redb")?;
-    println!("up to {} everything is there already", machine.applied());
     let node = Raft::builder(RaftConfig::new(1, vec![]))
         .storage(FileStorage::open("on-disk-log")?)
-        .state_machine(machine)
+        .state_machine(OnDisk::open("on-disk.redb")?)
         .transport(Loopback::network().join())
         .start()?;
     let runs = node.read(Consistency::Linearizable, "runs").await?;

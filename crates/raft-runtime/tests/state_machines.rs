@@ -1,56 +1,93 @@
 //! State machines that outlive their log, hang, or spawn tasks.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use raft_runtime::Consistency::{Linearizable, Stale};
+use raft_runtime::application::Durable;
 use raft_runtime::{
-    Builder, Bytes, EntryId, FatalError, FileStorage, Halted, Index, Loopback, MemoryStorage,
-    NodeId, Outcome, Raft, RaftConfig, ReadError, SnapshotError, SnapshotSource, StartError,
-    StateMachine, Term, Trouble, bootstrap,
+    Builder, Bytes, EntryId, FatalError, FileStorage, GroupHost, GroupId, Halted, Loopback,
+    MemoryStorage, NodeId, Outcome, Raft, RaftConfig, ReadError, SnapshotError, SnapshotSource,
+    StartError, StateMachine, Trouble, bootstrap,
 };
 use tokio::sync::mpsc::unbounded_channel;
 
 /// A text that outlives its node, as a database does. A command is appended.
 #[derive(Clone)]
 struct Database {
-    stored: Arc<Mutex<(EntryId, Vec<u8>)>>,
+    stored: Arc<Mutex<Stored>>,
     on_apply: Arc<dyn Fn() + Send + Sync>,
 }
 
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Stored {
+    text: Vec<u8>,
+    records: BTreeMap<u64, Option<Bytes>>,
+}
+
 impl Database {
-    fn at(term: u64, index: u64, text: &str) -> Self {
-        let stored = (EntryId::new(Term::new(term), Index::new(index)), text.into());
-        Self { stored: Arc::new(Mutex::new(stored)), on_apply: Arc::new(|| ()) }
+    fn empty() -> Self {
+        Self::calling(|| ())
     }
 
     fn calling(on_apply: impl Fn() + Send + Sync + 'static) -> Self {
-        Self { on_apply: Arc::new(on_apply), ..Self::at(0, 0, "") }
+        Self { stored: Arc::default(), on_apply: Arc::new(on_apply) }
+    }
+
+    fn with(stored: Stored) -> Self {
+        Self { stored: Arc::new(Mutex::new(stored)), ..Self::empty() }
+    }
+
+    /// Returns the database of another group, which got one command for each letter.
+    async fn of_other_group(text: &str) -> Self {
+        let database = Self::empty();
+        let node = alone(&database).start().unwrap();
+        for letter in text.chars() {
+            node.propose(letter.to_string()).await.unwrap();
+        }
+        node.shutdown().await;
+        database
+    }
+
+    fn stored(&self) -> Stored {
+        self.stored.lock().unwrap().clone()
+    }
+}
+
+impl Durable for Database {
+    fn records(&self) -> Result<Vec<(u64, Bytes)>, FatalError> {
+        let records = self.stored().records;
+        Ok(records.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
+    }
+    fn commit(&mut self, records: &[(u64, Option<Bytes>)], _: bool) -> Result<(), FatalError> {
+        self.stored.lock().unwrap().records.extend(records.iter().cloned());
+        Ok(())
+    }
+    fn delete(&mut self) -> Result<(), FatalError> {
+        *self.stored.lock().unwrap() = Stored::default();
+        Ok(())
     }
 }
 
 impl StateMachine for Database {
     fn apply(&mut self, _: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
         (self.on_apply)();
-        self.stored.lock().unwrap().1.extend(command);
+        self.stored.lock().unwrap().text.extend(command);
         Ok(Bytes::new())
     }
-    fn end_batch(&mut self, last: EntryId) -> Result<(), FatalError> {
-        self.stored.lock().unwrap().0 = last;
-        Ok(())
-    }
-    fn applied(&self) -> EntryId {
-        self.stored.lock().unwrap().0
+    fn durable(&mut self) -> Option<&mut dyn Durable> {
+        Some(self)
     }
     fn query(&self, _: &[u8]) -> Bytes {
-        self.stored.lock().unwrap().1.clone().into()
+        self.stored().text.into()
     }
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
         Ok(Box::new(Some(self.query(&[]))))
     }
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-        self.stored.lock().unwrap().1 = snapshot.read_all()?;
+        self.stored.lock().unwrap().text = snapshot.read_all()?;
         Ok(())
     }
 }
@@ -68,24 +105,73 @@ fn on_files(directory: &Path, database: &Database) -> Result<Raft, StartError> {
     alone(database).storage(FileStorage::open(directory).unwrap()).start()
 }
 
+/// Returns the text in each copy that a node has saved.
+fn copies(node: &Raft) -> Vec<Bytes> {
+    let copies = node.discarded().unwrap().into_iter();
+    copies.map(|copy| copy.load(Database::empty()).unwrap().query(&[])).collect()
+}
+
 #[tokio::test]
-async fn a_database_from_before_a_bootstrap_is_refused_and_an_empty_one_gets_the_backup() {
-    let (directory, backup) = (tempfile::tempdir().unwrap(), Database::at(2, 21, "saved"));
+async fn a_database_from_before_a_bootstrap_is_copied_and_gets_the_backup() {
+    let (directory, backup) = (tempfile::tempdir().unwrap(), Database::of_other_group("new").await);
     let mut storage = FileStorage::open(directory.path()).unwrap();
     bootstrap(&mut storage, &RaftConfig::new(1, vec![]), &backup).unwrap();
     drop(storage);
-    for old in [backup, Database::at(2, 1, "other")] {
-        let error = on_files(directory.path(), &old).unwrap_err().to_string();
-        assert!(
-            error.contains("restored from a backup: move the state machine's data aside"),
-            "{error}"
-        );
-    }
-    let database = Database::at(0, 0, "");
-    for expected in ["saved", "saved!"] {
+    let database = Database::of_other_group("old").await;
+    for expected in ["new", "new!"] {
         let node = on_files(directory.path(), &database).unwrap();
-        assert_eq!(node.read(Stale, "").await.unwrap(), expected);
+        assert_eq!(node.read(Linearizable, "").await.unwrap(), expected);
+        assert_eq!(copies(&node), ["old"]);
         node.propose("!").await.unwrap();
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn the_database_of_another_group_is_refused_although_its_last_entry_has_the_same_id() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = on_files(directory.path(), &Database::empty()).unwrap();
+    node.propose("a").await.unwrap();
+    node.shutdown().await;
+    let node = on_files(directory.path(), &Database::of_other_group("b").await).unwrap();
+    assert_eq!(node.read(Linearizable, "").await, Err(ReadError::Stopped));
+    assert!(matches!(node.stopped().await, Err(Halted::StateMachine(_))));
+    assert!(node.stop_reason().unwrap().contains("different lineage"));
+}
+
+#[tokio::test]
+async fn data_without_records_is_copied_and_rebuilt_instead_of_getting_its_commands_twice() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = on_files(directory.path(), &Database::empty()).unwrap();
+    node.propose("a").await.unwrap();
+    node.shutdown().await;
+    for (text, expected) in [("", &[][..]), ("a", &["a"])] {
+        let database = Database::with(Stored { text: text.into(), ..Stored::default() });
+        let node = on_files(directory.path(), &database).unwrap();
+        assert_eq!(node.read(Linearizable, "").await.unwrap(), "a");
+        assert_eq!(copies(&node), expected);
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn a_database_is_copied_only_once_it_is_too_old_to_compare_with_the_snapshot() {
+    let (directory, current) = (tempfile::tempdir().unwrap(), Database::empty());
+    let mut images = Vec::new();
+    // Each start elects a leader, and the last one pushes the first out of the lineage.
+    for _ in 0..=raft_core::History::LEADERSHIPS_MAX {
+        let node = on_files(directory.path(), &current).unwrap();
+        node.propose("a").await.unwrap();
+        images.push(current.stored());
+        if images.len() > raft_core::History::LEADERSHIPS_MAX {
+            node.snapshot().await.unwrap();
+        }
+        node.shutdown().await;
+    }
+    for (age, expected) in [(images.len() - 2, &[][..]), (0, &["a"])] {
+        let node = on_files(directory.path(), &Database::with(images[age].clone())).unwrap();
+        assert_eq!(node.read(Linearizable, "").await.unwrap(), current.query(&[]));
+        assert_eq!(copies(&node), expected);
         node.shutdown().await;
     }
 }
@@ -93,7 +179,8 @@ async fn a_database_from_before_a_bootstrap_is_refused_and_an_empty_one_gets_the
 #[tokio::test]
 async fn a_database_whose_log_was_deleted_stops_its_node_before_it_answers_anything() {
     for has_callers in [false, true] {
-        let database = Database::at(1, 9, "old");
+        let database = Database::of_other_group("old text").await;
+        let before = database.stored();
         let node = alone(&database).start().unwrap();
         if has_callers {
             let (write, stale, fresh) =
@@ -103,20 +190,19 @@ async fn a_database_whose_log_was_deleted_stops_its_node_before_it_answers_anyth
         }
         assert!(matches!(node.stopped().await, Err(Halted::StateMachine(_))));
         assert!(node.stop_reason().unwrap().contains("in case it is the only copy"));
-        assert_eq!((database.applied().index.get(), database.query(&[])), (9, "old".into()));
+        assert_eq!(database.stored(), before);
     }
 }
 
 #[tokio::test]
 async fn a_node_that_joins_answers_nothing_until_the_leader_has_confirmed_its_database() {
-    let (network, first) = (Loopback::network(), Database::at(0, 0, ""));
+    let (network, first) = (Loopback::network(), Database::empty());
     let leader = builder(&network, RaftConfig::new(1, vec![]), &first).start().unwrap();
     leader.propose("a").await.unwrap();
-    let EntryId { term, index } = first.applied();
     let databases = [
-        (Database::at(0, 0, ""), true),
-        (Database::at(term.get(), index.get(), "a"), true),
-        (Database::at(term.get() - 1, index.get() + 1, "other"), false),
+        (Database::empty(), true),
+        (Database::with(first.stored()), true),
+        (Database::of_other_group("x").await, false),
     ];
     leader.propose("b").await.unwrap();
     for (id, (database, fits)) in (2..).zip(databases) {
@@ -140,6 +226,35 @@ async fn a_state_machine_that_hangs_is_reported_and_does_not_hold_up_the_shutdow
     }
     node.shutdown().await;
     assert!(FileStorage::open(directory.path()).is_err(), "the call may still write");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_restarts_a_database_only_after_its_stuck_call_has_returned() {
+    let ((release, released), (sender, mut begun)) = (mpsc::channel::<()>(), unbounded_channel());
+    let released = Mutex::new(released);
+    let database = Database::calling(move || {
+        _ = sender.send(());
+        _ = released.lock().unwrap().recv();
+    });
+    let host = GroupHost::builder(RaftConfig::join(1))
+        .storage(MemoryStorage::new())
+        .transport(Loopback::network().join())
+        .operation_timeout(Duration::from_millis(300))
+        .start_groups(move |group| group.state_machine(database.clone()));
+    let (host, id) = (host.await.unwrap(), GroupId::new(1));
+    host.create_groups([id], [(1, "n1")]).await.unwrap();
+    while begun.try_recv().is_err() {
+        match host.raft(id) {
+            Some(group) => drop(group.propose("x").await),
+            None => tokio::task::yield_now().await,
+        }
+    }
+    host.raft(id).unwrap().shutdown().await;
+    let refused = host.restart(id).await.unwrap_err();
+    assert!(matches!(refused, StartError::StateMachineHangs { .. }), "{refused}");
+    drop(release);
+    while host.restart(id).await.is_err() {}
+    host.shutdown().await;
 }
 
 #[tokio::test]
@@ -188,7 +303,7 @@ async fn a_task_that_a_command_spawns_runs_with_timers_and_ends_with_the_node() 
 #[tokio::test]
 async fn the_task_of_a_leader_begins_after_the_replay() {
     let directory = tempfile::tempdir().unwrap();
-    let node = on_files(directory.path(), &Database::at(0, 0, "")).unwrap();
+    let node = on_files(directory.path(), &Database::empty()).unwrap();
     node.propose("done").await.unwrap();
     node.shutdown().await;
     let (release, released) = mpsc::channel::<()>();
@@ -224,8 +339,8 @@ async fn a_call_that_a_shutdown_has_left_behind_commits_nothing() {
         node.propose("x").await.unwrap_err();
     }
     node.shutdown().await;
-    let before = database.applied();
+    let before = database.stored().records;
     drop((release, database));
     assert_eq!(begun.recv().await, None);
-    assert_eq!(stored.lock().unwrap().0, before);
+    assert_eq!(stored.lock().unwrap().records, before);
 }

@@ -114,14 +114,13 @@ pub struct Answer {
 }
 
 impl Applier {
-    /// Creates an applier for a state machine that already contains every entry up to the one that
-    /// [`applied`](StateMachine::applied) returns.
+    /// Creates an applier for a state machine in its initial state. If the state machine may have
+    /// data on disk, call [`recover`](Self::recover) before you apply entries.
     pub fn new(machine: impl StateMachine) -> Self {
-        let held = machine.applied();
         Self {
             machine: Box::new(machine),
             reached: EntryId::ZERO,
-            held,
+            held: EntryId::ZERO,
             is_unconfirmed: false,
             records: None,
             lineage: Lineage::default(),
@@ -187,8 +186,8 @@ impl Applier {
 
     /// Checks whether the state machine can load a snapshot, and then drops the state machine.
     ///
-    /// The check is skipped if the state machine has already applied entries, because loading would
-    /// change its data on disk before its log changes.
+    /// The check is skipped if the state machine is durable, because loading would change its data
+    /// on disk before its log changes.
     ///
     /// # Errors
     ///
@@ -206,8 +205,10 @@ impl Applier {
         if self.is_on_disk() { ApplyWhen::Durable } else { self.machine.apply_when() }
     }
 
-    fn is_on_disk(&mut self) -> bool {
-        self.held != EntryId::ZERO || self.machine.durable().is_some()
+    /// Whether the state machine keeps its data across restarts.
+    #[doc(hidden)]
+    pub fn is_on_disk(&mut self) -> bool {
+        self.machine.durable().is_some()
     }
 
     /// The state machine that says which parts of splits this backup has. That is the program's
@@ -241,6 +242,7 @@ impl Applier {
         }
         self.lineage = Lineage::of(&meta.membership);
         if covered.index > self.held.index {
+            self.copy_if_inconclusive(meta)?;
             if let Some((records, machine)) = self.records.as_mut().zip(self.machine.durable()) {
                 records.void(machine)?;
             }

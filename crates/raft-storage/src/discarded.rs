@@ -126,14 +126,20 @@ impl Copies {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Copies a state that no log has. `state` is the data of a snapshot.
+    /// Copies a state that no log has. `state` is the data of a snapshot. Returns the key of the
+    /// copy, or `None` if the data is corrupted.
     pub(crate) fn keep_state(
         &self,
         (group, history, last): (GroupId, Option<HistoryId>, EntryId),
         state: Box<dyn SnapshotSource>,
-    ) -> Result<bool, SnapshotError> {
+    ) -> Result<Option<GroupId>, SnapshotError> {
         let first = meta(last, Membership::default());
-        self.keep(header(group, history, last, Some(&first)), state, empty()).map(|it| it.is_some())
+        self.keep(header(group, history, last, Some(&first)), state, empty())
+    }
+
+    /// Deletes the copy that has this key.
+    pub(crate) fn remove(&self, key: GroupId) -> Result<(), SnapshotError> {
+        self.manager(false)?.map_or(Ok(()), |manager| manager.remove_group(key))
     }
 
     /// Returns the key of the copy, or `None` if its data is damaged.

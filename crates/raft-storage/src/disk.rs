@@ -5,14 +5,16 @@
 //! come from an [`Environment`], so a simulated run can be reproduced exactly.
 //!
 //! [`RealDisk`] creates directories and files that only their owner can access (modes 0700 and
-//! 0600), because the log contains all data unencrypted. On Windows, they inherit the permissions
-//! of their parent directory.
+//! 0600), because the log contains all data unencrypted. On Windows, it makes each directory that
+//! it creates private, and the files inherit that directory's permissions.
 
 #![expect(clippy::disallowed_types, reason = "the one place that touches files")]
 
 mod memory;
 mod removal;
 mod system;
+#[cfg(any(windows, test))]
+mod windows_acl;
 
 use core::fmt;
 use core::time::Duration;
@@ -22,6 +24,9 @@ use std::path::{Path, PathBuf};
 
 #[doc(hidden)]
 pub use self::memory::MemoryDisk;
+#[cfg(windows)]
+#[doc(hidden)]
+pub use self::windows_acl::make_private;
 
 /// The file system operations that `FileStorage` needs. All methods block, and the trait is
 /// object-safe.

@@ -1,5 +1,6 @@
 //! The applier: what is committed goes into the state machine, and reads wait for it.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use crate::support::snapshots::committed_with;
@@ -7,10 +8,10 @@ use crate::support::{GROUPS, id, identity, snapshot};
 use bytes::Bytes;
 use raft_core::codec::{decode_payload, encode_payload_header};
 use raft_core::{
-    Apply, ApplyJob, Body, Capture, Checksum, EntryId, Epoch, FatalError, InMemoryStateMachine,
-    Index, InstallSnapshot, Message, NodeId, Payload, RaftConfig, RaftNode, Restore, Restored,
-    Round, SessionError, SessionLimits, SessionTag, SnapshotError, SnapshotMeta, SnapshotSource,
-    StateMachine, Term, Ticket, Time,
+    Apply, ApplyJob, Body, Capture, Checksum, Durable, Entry, EntryId, Epoch, FatalError,
+    InMemoryStateMachine, Index, InstallSnapshot, Message, NodeId, Payload, RaftConfig, RaftNode,
+    Restore, Restored, Round, SessionLimits, SessionTag, SnapshotError, SnapshotMeta,
+    SnapshotSource, StateMachine, Term, Ticket, Time,
 };
 use raft_storage::{Applier, MemoryStorage, Query, SnapshotManager, Storage, write};
 
@@ -138,16 +139,31 @@ fn a_malformed_snapshot_halts() {
     }
 }
 
-/// A state machine that survived the process, or a copy of it as of some moment.
+/// A state machine whose records survive the process, because its clones share them.
+#[derive(Clone, Default)]
 struct Survivor {
     map: InMemoryStateMachine,
-    last: EntryId,
+    records: Arc<Mutex<BTreeMap<u64, Option<Bytes>>>>,
     told: Arc<Mutex<Vec<Index>>>,
 }
 
 impl Survivor {
-    fn new(last: EntryId) -> Self {
-        Self { map: InMemoryStateMachine::new(), last, told: Arc::default() }
+    fn start(&self) -> Applier {
+        Applier::recovered(self.clone(), None).unwrap()
+    }
+}
+
+impl Durable for Survivor {
+    fn records(&self) -> Result<Vec<(u64, Bytes)>, FatalError> {
+        let records = self.records.lock().unwrap().clone();
+        Ok(records.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
+    }
+    fn commit(&mut self, records: &[(u64, Option<Bytes>)], _: bool) -> Result<(), FatalError> {
+        self.records.lock().unwrap().extend(records.iter().cloned());
+        Ok(())
+    }
+    fn delete(&mut self) -> Result<(), FatalError> {
+        Err(FatalError::new("no test deletes it"))
     }
 }
 
@@ -155,11 +171,6 @@ impl StateMachine for Survivor {
     fn apply(&mut self, id: EntryId, command: &[u8]) -> Result<Bytes, FatalError> {
         self.told.lock().expect("no test panics with it").push(id.index);
         self.map.apply(id, command)
-    }
-    fn end_batch(&mut self, last: EntryId) -> Result<(), FatalError> {
-        assert!(last >= self.last, "what is inside stays inside");
-        self.last = last;
-        Ok(())
     }
     fn query(&self, query: &[u8]) -> Bytes {
         self.map.query(query)
@@ -170,8 +181,8 @@ impl StateMachine for Survivor {
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         self.map.restore(snapshot)
     }
-    fn applied(&self) -> EntryId {
-        self.last
+    fn durable(&mut self) -> Option<&mut dyn Durable> {
+        Some(self)
     }
 }
 
@@ -192,7 +203,7 @@ fn repeated() -> (Vec<Apply>, Capture) {
 #[test]
 fn a_repeated_command_is_answered_as_the_first_time() {
     let (jobs, capture) = repeated();
-    let survivor = Survivor::new(EntryId::ZERO);
+    let survivor = Survivor::default();
     let told = Arc::clone(&survivor.told);
     let mut applier = Applier::new(survivor);
     let mut answers = Vec::new();
@@ -220,16 +231,17 @@ fn a_repeated_command_is_answered_as_the_first_time() {
 }
 
 /// Entries that a state machine on disk already holds are not applied again, and a repeated command
-/// of that time is answered as applied. No snapshot is taken of a state that is gone.
+/// of that time gets its stored result. No snapshot is taken of a state that is gone.
 #[test]
 fn what_survived_on_disk_is_not_applied_again() {
     let (jobs, _) = repeated();
     let (_, early) = committed();
-    let held = jobs[3].entries()[0].id;
-    let survivor = Survivor::new(held);
+    let survivor = Survivor::default();
+    let before_restart: Vec<_> = jobs[..4].iter().flat_map(Apply::entries).cloned().collect();
+    survivor.start().replay(&before_restart).unwrap();
     let told = Arc::clone(&survivor.told);
-    let mut applier = Applier::new(survivor);
-    assert!(applier.read(held.index, Ticket::new(9), Query::Barrier).is_some(), "it is inside");
+    told.lock().unwrap().clear();
+    let mut applier = survivor.start();
     let mut answers = Vec::new();
     for apply in jobs {
         let applied_here = apply.entries()[0].id.index;
@@ -240,19 +252,21 @@ fn what_survived_on_disk_is_not_applied_again() {
         }
     }
     let answers: Vec<_> = answers.into_iter().map(|answer| answer.bytes).collect();
-    let gone = || Err(SessionError::AnswerGone);
-    assert_eq!(answers, [Ok(Bytes::new()), gone(), gone(), Ok(Bytes::new())]);
+    assert_eq!(answers, vec![Ok(Bytes::new()); 4]);
     assert_eq!(*told.lock().unwrap(), [Index::new(5)]);
 }
 
 /// A state machine that holds an entry which its log lost stops the node.
 #[test]
 fn a_state_machine_with_another_past_halts() {
-    let mut applier = Applier::new(Survivor::new(id(7, 2)));
+    let survivor = Survivor::default();
+    let lost = [1, 2].map(|index| Entry { id: id(7, index), payload: Payload::no_op() });
+    survivor.start().with_verified_payloads(true).replay(&lost).unwrap();
+    let mut applier = survivor.start();
     let outcome: Result<Vec<_>, _> =
         committed().0.into_iter().map(|apply| applier.apply(apply)).collect();
     let halt = outcome.expect_err("entry 2 is of term 1 here").to_string();
-    assert!(halt.contains("applied entry 2@7, but the log has entry 2@1 at that index"), "{halt}");
+    assert!(halt.contains("up to 2@7, but the group's log diverges"), "{halt}");
 }
 
 /// A state that is not the one that was asked for is not captured: the host mixed up its jobs.

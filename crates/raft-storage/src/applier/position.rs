@@ -5,17 +5,20 @@
 //! lineage. The state then serves nothing until a leader has sent the entry, and the node stops if
 //! the group turns out not to have it. A state with records identifies its lineage, so a snapshot
 //! from another lineage replaces it.
+//!
+//! Data that the log may be unable to bring back is copied before it's replaced. That includes
+//! data whose records are too old to compare, and data that has no records.
 
 use std::sync::Arc;
 
 use raft_core::{
-    EntryId, FatalError, GroupId, History, Index, Membership, Restored, SnapshotMeta,
-    SnapshotSource,
+    Checksum, Durable, EntryId, FatalError, GroupId, History, Index, Membership, Restored,
+    SnapshotMeta, SnapshotSource,
 };
 
 use super::records::{Lineage, Records};
 use super::{Applier, framed_alone};
-use crate::Copies;
+use crate::{Copies, FIRST};
 
 /// Returns the membership that is in effect at index `at`, looking only at the log's snapshot and
 /// the entries after it.
@@ -44,6 +47,10 @@ impl Applier {
         source: Option<&mut dyn SnapshotSource>,
     ) -> Result<Self, FatalError> {
         self.read_records()?;
+        let has_run = log.last.index > log.covered().index;
+        if has_run && self.records.as_ref().is_some_and(|it| it.were_absent) {
+            self.reset_unrecorded()?;
+        }
         self.is_unconfirmed &= !self.is_in(log);
         if let Some((meta, source)) = log.snapshot.as_ref().zip(source) {
             let begins = meta.membership.history().map(History::since) == Some(log.last);
@@ -75,7 +82,8 @@ impl Applier {
         // A database that cannot be read has to go, too.
         if self.read_records().is_ok() && self.copies.is_some() && self.is_unconfirmed {
             let covers = |it: &SnapshotMeta| {
-                it.last_included.index > self.held.index && !self.contradicts(it)
+                let is_later = it.last_included.index > self.held.index;
+                is_later && !self.contradicts(it) && !self.is_inconclusive(it)
             };
             if !self.is_in(log) && !log.snapshot.as_ref().is_some_and(covers) {
                 self.set_aside("the group is being deleted")?;
@@ -91,15 +99,40 @@ impl Applier {
     pub(super) fn read_records(&mut self) -> Result<(), FatalError> {
         if let Some(machine) = self.machine.durable() {
             let records = Records::read(machine)?;
-            // Without a position, the replay would apply its commands once more.
-            if records.last == EntryId::ZERO && self.machine.applied() != EntryId::ZERO {
-                return Err(self
-                    .foreign("it is missing the records that a durable state machine must store"));
-            }
             (self.held, self.is_unconfirmed) = (records.last, records.last != EntryId::ZERO);
             self.records = Some(Box::new(records));
         }
         Ok(())
+    }
+
+    /// Returns a database that has no records to its initial state, before the log is replayed.
+    ///
+    /// Such a database is usually a new file in the place of a missing one. But it can also be a
+    /// dump of the application's own tables, which already contains the log's commands. We can tell
+    /// the two apart only by what the deletion changes, so the copy comes first.
+    fn reset_unrecorded(&mut self) -> Result<(), FatalError> {
+        let cause = "its data has no records";
+        let checksum = |applier: &Self| {
+            let exported = applier.checksum_of_export();
+            exported.map_err(|error| applier.foreign(&format!("{cause} ({})", error.reason())))
+        };
+        let before = checksum(self)?;
+        let copy = self.copy(FIRST, cause)?;
+        self.machine.durable().map_or(Ok(()), Durable::delete)?;
+        if let Some((_, copies)) = &self.copies
+            && checksum(self)? == before
+        {
+            copies.remove(copy)?;
+        }
+        Ok(())
+    }
+
+    fn checksum_of_export(&self) -> Result<Checksum, FatalError> {
+        let (mut export, mut checksum) = (self.machine.snapshot()?, Checksum::of(&[]));
+        while let Some(chunk) = export.next_chunk()? {
+            checksum = checksum.extend(&chunk);
+        }
+        Ok(checksum)
     }
 
     /// Whether a log has the last entry of the state machine, as that of its snapshot or a later.
@@ -140,26 +173,50 @@ impl Applier {
         Ok(())
     }
 
+    /// Whether a later snapshot can't show if its log has the database's last entry.
+    ///
+    /// A lineage names only its newest leaders. If the database is older than all of them, its last
+    /// entries may be writes that the group has lost. An ordinary catch-up misses fewer leaders.
+    fn is_inconclusive(&self, meta: &SnapshotMeta) -> bool {
+        let Some(records) = self.records.as_ref().filter(|it| it.last != EntryId::ZERO) else {
+            return false;
+        };
+        // In a group without a lineage, the node's own log is the only evidence.
+        let Some(theirs) = meta.membership.history() else { return self.unconfirmed().is_some() };
+        let has_forgotten_leader = theirs.leaders().count() == History::LEADERSHIPS_MAX
+            && theirs.leaders().all(|(term, _)| term > records.last.term);
+        has_forgotten_leader || records.lineage.history.is_none()
+    }
+
+    /// Copies a database that this snapshot is about to replace, if the two can't be compared.
+    pub(super) fn copy_if_inconclusive(&self, meta: &SnapshotMeta) -> Result<(), FatalError> {
+        if let Some(records) = self.records.as_ref().filter(|_| self.is_inconclusive(meta)) {
+            self.copy(records.last, "it is too old to compare with the log")?;
+        }
+        Ok(())
+    }
+
     /// Copies a database, which may be the only place of its data, and forgets its position.
     fn set_aside(&mut self, cause: &str) -> Result<(), FatalError> {
+        self.copy(self.held, cause)?;
+        (self.held, self.is_unconfirmed) = (EntryId::ZERO, false);
+        self.records.iter_mut().for_each(|it| it.last = EntryId::ZERO);
+        Ok(())
+    }
+
+    /// Saves a copy of the database as the state after entry `last`, and returns the copy's key.
+    fn copy(&self, last: EntryId, cause: &str) -> Result<GroupId, FatalError> {
         let (group, copies) = self.copies.as_ref().ok_or_else(|| self.foreign(cause))?;
         let history = self.records.as_ref().and_then(|it| it.lineage.history);
         let state = Box::new(framed_alone(self.machine.snapshot()?));
-        let kept = copies.keep_state((*group, history, self.held), state);
+        let kept = copies.keep_state((*group, history, last), state);
         let failed =
             |why: &str| self.foreign(&format!("{cause}, and the data cannot be copied ({why})"));
-        if !kept.map_err(|error| failed(&error.to_string()))? {
-            return Err(failed("the export failed"));
-        }
-        (self.held, self.is_unconfirmed) = (EntryId::ZERO, false);
-        Ok(())
+        kept.map_err(|error| failed(&error.to_string()))?.ok_or_else(|| failed("the export failed"))
     }
 
     /// Compares the state with the snapshot of a leader.
     pub(super) fn compare_snapshot(&self, meta: &SnapshotMeta) -> Result<(), FatalError> {
-        if self.records.is_none() {
-            return self.compare_entry(meta.last_included, false);
-        }
         // The readers of a running node wait for the index of the database, which may never come.
         let is_ahead = self.unconfirmed().is_some_and(|it| it.index > meta.last_included.index);
         if is_ahead && self.contradicts(meta) {
@@ -182,9 +239,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Checks a recovered state machine's last [`applied`](raft_core::StateMachine::applied) entry
-    /// against its log. If the entry is missing from the log, it becomes
-    /// [`unconfirmed`](Self::unconfirmed).
+    /// Checks a recovered state machine's last applied entry against its log. If the entry is
+    /// missing from the log, it becomes [`unconfirmed`](Self::unconfirmed).
     ///
     /// # Errors
     ///
@@ -235,63 +291,22 @@ impl Applier {
     }
 
     fn foreign(&self, cause: &str) -> FatalError {
+        let state = match self.held {
+            EntryId::ZERO => "the state machine keeps its data on disk".to_owned(),
+            held => format!("the state machine has applied entries up to {held}"),
+        };
         FatalError::new(format!(
-            "the state machine has applied entries up to {}, but {cause}: move the state machine's \
-             data aside so that the state is rebuilt from the log, and keep that data in case it \
-             is the only copy",
-            self.held
+            "{state}, but {cause}: move the state machine's data aside so that the state is \
+             rebuilt from the log, and keep that data in case it is the only copy"
         ))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use raft_core::{Entry, Payload, SnapshotError, SnapshotSource, StateMachine, Term};
+    use raft_core::{Entry, InMemoryStateMachine, Payload, Term};
 
     use super::*;
-
-    /// A state machine that is only a position, and may call itself durable.
-    struct At(EntryId, bool);
-
-    impl StateMachine for At {
-        fn apply(&mut self, _: EntryId, _: &[u8]) -> Result<Bytes, FatalError> {
-            Ok(Bytes::new())
-        }
-        fn query(&self, _: &[u8]) -> Bytes {
-            Bytes::new()
-        }
-        fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError> {
-            Ok(Box::new(None::<Bytes>))
-        }
-        fn restore(&mut self, _: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
-            Ok(())
-        }
-        fn applied(&self) -> EntryId {
-            self.0
-        }
-        fn durable(&mut self) -> Option<&mut dyn raft_core::Durable> {
-            self.1.then_some(self)
-        }
-    }
-
-    impl raft_core::Durable for At {
-        fn records(&self) -> Result<Vec<(u64, Bytes)>, FatalError> {
-            Ok(Vec::new())
-        }
-        fn commit(&mut self, _: &[(u64, Option<Bytes>)], _: bool) -> Result<(), FatalError> {
-            Ok(())
-        }
-        fn delete(&mut self) -> Result<(), FatalError> {
-            Ok(())
-        }
-    }
-
-    #[test]
-    fn a_state_machine_that_has_become_durable_is_refused_with_its_old_data() {
-        let error = Applier::recovered(At(id(1, 5), true), None).err().unwrap();
-        assert!(error.reason().contains("it is missing the records"), "{error}");
-    }
 
     const fn id(term: u64, index: u64) -> EntryId {
         EntryId::new(Term::new(term), Index::new(index))
@@ -304,7 +319,8 @@ mod tests {
         let terms = ids[..2].iter().map(|it| (it.index, it.term)).collect();
         let log = Restored { terms, last: ids[2], ..Restored::default() };
         let replay = |held| {
-            let mut applier = Applier::new(At(held, false)).with_verified_payloads(true);
+            let applier = Applier::new(InMemoryStateMachine::new()).with_verified_payloads(true);
+            let mut applier = Applier { held, ..applier };
             applier.compare_with(&log).unwrap();
             applier.replay(&ids.map(|id| Entry { id, payload: Payload::no_op() })).ok()?;
             Some(applier.unconfirmed().is_some())

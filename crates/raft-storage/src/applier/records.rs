@@ -53,6 +53,8 @@ pub(super) struct Records {
     /// The entries whose answers each record has.
     batches: BTreeMap<u64, Vec<Index>>,
     swept: usize,
+    /// Whether the data had no records at all, so that nothing says which entries it contains.
+    pub(super) were_absent: bool,
     /// Whether the entries may be uncommitted, so that data which has them counts as incomplete.
     pub(super) is_apart: bool,
 }
@@ -60,7 +62,8 @@ pub(super) struct Records {
 impl Records {
     /// Reads the records, and deletes data that a crash has left half replaced.
     pub(super) fn read(machine: &mut dyn Durable) -> Result<Self, FatalError> {
-        let (all, mut records) = (machine.records()?, Self::default());
+        let all = machine.records()?;
+        let mut records = Self { were_absent: all.is_empty(), ..Self::default() };
         if all.iter().any(|(key, value)| *key == POSITION && value.is_empty()) {
             return machine.delete().map(|()| records);
         }

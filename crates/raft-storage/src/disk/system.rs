@@ -70,11 +70,17 @@ mod native {
     /// Without it Windows opens no directory.
     const FILE_FLAG_BACKUP_SEMANTICS: u32 = 0x0200_0000;
 
-    /// Directories and files inherit the permissions of their parent.
+    /// As on Unix, a directory that already exists keeps its permissions.
     pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        if path.is_dir() {
+            return Ok(());
+        }
+        fs::create_dir_all(path)?;
+        // A retry must not mistake the directory for one that is already private.
+        crate::disk::make_private(path).inspect_err(|_| drop(fs::remove_dir(path)))
     }
 
+    /// A file inherits the permissions of its directory.
     pub(crate) const fn private(options: &mut OpenOptions) -> &mut OpenOptions {
         options
     }

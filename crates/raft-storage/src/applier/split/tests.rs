@@ -1,10 +1,9 @@
 //! Splits of a state machine that keeps its data on disk, and the bytes of their entries.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use raft_core::{Entry, Splittable};
-
-use raft_core::Term;
+use raft_core::{Durable, Entry, Splittable, Term};
 
 use super::*;
 use crate::Applier;
@@ -19,6 +18,7 @@ struct Data {
     applied: EntryId,
     part: Option<(EntryId, Bytes)>,
     calls: u32,
+    records: BTreeMap<u64, Option<Bytes>>,
 }
 
 impl StateMachine for OnDisk {
@@ -43,12 +43,29 @@ impl StateMachine for OnDisk {
         Ok(())
     }
 
-    fn applied(&self) -> EntryId {
-        self.0.lock().unwrap().applied
+    fn durable(&mut self) -> Option<&mut dyn Durable> {
+        Some(self)
     }
 
     fn splittable(&mut self) -> Option<&mut dyn Splittable> {
         Some(self)
+    }
+}
+
+impl Durable for OnDisk {
+    fn records(&self) -> Result<Vec<(u64, Bytes)>, FatalError> {
+        let records = self.0.lock().unwrap().records.clone();
+        Ok(records.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
+    }
+
+    fn commit(&mut self, records: &[(u64, Option<Bytes>)], _sync: bool) -> Result<(), FatalError> {
+        self.0.lock().unwrap().records.extend(records.iter().cloned());
+        Ok(())
+    }
+
+    fn delete(&mut self) -> Result<(), FatalError> {
+        *self.0.lock().unwrap() = Data::default();
+        Ok(())
     }
 }
 
@@ -73,7 +90,7 @@ impl Splittable for OnDisk {
     }
 
     fn part(&self, id: EntryId) -> Result<Option<Box<dyn SnapshotSource>>, FatalError> {
-        assert!(self.applied() >= id, "the part is read from what was written");
+        assert!(self.0.lock().unwrap().applied >= id, "the part is read from what was written");
         let part = self.0.lock().unwrap().part.clone().filter(|(begun, _)| *begun == id);
         Ok(part.map(|(_, part)| Box::new(Some(part)) as _))
     }
@@ -110,8 +127,8 @@ fn a_state_machine_on_disk_ends_with_the_same_split_wherever_its_process_restart
     let log: Vec<Entry> = (1..).zip(&steps).map(entry).collect();
     let snapshots = (0..=log.len()).map(|restart| {
         let disk = OnDisk::default();
-        Applier::new(disk.clone()).replay(&log[..restart]).unwrap();
-        let mut applier = Applier::new(disk.clone());
+        Applier::recovered(disk.clone(), None).unwrap().replay(&log[..restart]).unwrap();
+        let mut applier = Applier::recovered(disk.clone(), None).unwrap();
         applier.replay(&log).unwrap();
         assert_eq!(disk.0.lock().unwrap().calls, 4, "after a restart at {restart}");
         let mut new = applier.take_new_groups().pop().unwrap();
