@@ -95,8 +95,8 @@ impl Planner<'_> {
             Aim::End(group) if survey.groups.contains_key(&group) => {
                 survey.may_run_elsewhere(group)
             }
-            // A silent node may have restored the group since it was last deleted.
-            Aim::End(group) => catalog.has_ended(group),
+            // A silent node may have the group, or may have restored it since it was last deleted.
+            Aim::End(group) => catalog.has_group(group),
             // Starting a new lineage discards every write that the chosen survivor is missing.
             Aim::Recover => survey.misses_a_group() || self.would_replace(),
             // The node may be a member of a group that the survey doesn't show.
@@ -105,20 +105,6 @@ impl Planner<'_> {
             // the replicas in the survey.
             Aim::UpdateAddress(_) | Aim::Discard | Aim::Split(_) | Aim::Move => false,
         }
-    }
-}
-
-impl Survey {
-    /// Returns the nodes that are a member of some group, or `None` if the survey can't rule out
-    /// that a group runs on other nodes.
-    ///
-    /// The catalog remembers every node that hasn't been drained, including machines that were
-    /// replaced long ago. A call that needs a majority of the cluster counts only these nodes.
-    pub fn nodes_in_use(&self) -> Option<BTreeSet<NodeId>> {
-        if self.catalog.groups().any(|group| self.may_run_elsewhere(group)) {
-            return None;
-        }
-        Some(self.members())
     }
 }
 

@@ -35,12 +35,12 @@ impl Planner<'_> {
         is_silent: impl Fn(NodeId) -> bool,
     ) -> Result<Vec<Fact>, Task> {
         let catalog = &self.survey.catalog;
+        // A group exists until it's deleted, even if all of its replicas are lost.
+        let exists = catalog.has_group(id) && !catalog.has_ended(id);
         let lost = Group::default();
         let group = match self.survey.groups.get(&id) {
             Some(group) => group,
-            // A split-off group owns its keys until it's deleted, even if all its replicas are
-            // lost.
-            None if catalog.source_of(id).is_some() && !catalog.has_ended(id) => &lost,
+            None if exists => &lost,
             None => return Ok(Vec::new()),
         };
         self.check_not_splitting(id, group)?;
@@ -60,7 +60,11 @@ impl Planner<'_> {
             let extent = self.extent_of_ending(id, group, history);
             Fact::Group(id, GroupFact::Ended { history, extent, keeps_copy: self.keeps_copies })
         };
-        Ok(histories_to_end(group, &unseen).into_iter().map(ending).collect())
+        let mut histories = histories_to_end(group, &unseen);
+        if histories.is_empty() && exists {
+            histories.push(Some(FIRST_HISTORY));
+        }
+        Ok(histories.into_iter().map(ending).collect())
     }
 
     /// Waits while the group is on either side of an unfinished split. Until the split finishes,
@@ -166,7 +170,8 @@ fn histories_to_end(group: &Group, unseen: &[HistoryId]) -> Vec<Option<HistoryId
 /// Returns the fact that a node must store before it deletes its replica, if the node is the
 /// group's last member. The replica has this `membership`, and its log ends with the entry `last`.
 ///
-/// Without the fact, a former member that missed its own removal could bring the group back.
+/// Without the fact, a former member that missed its own removal could bring the group back,
+/// and a recovery would report the group as lost.
 pub fn last_member_leaves(
     id: GroupId,
     membership: &Membership,
@@ -178,13 +183,11 @@ pub fn last_member_leaves(
     if !is_last_member || catalog.standing_of(id, membership, last) != Standing::Current {
         return None;
     }
-    // No fact is needed if no other replica can ever have had this group's keys.
+    // No fact is needed if no other replica can ever have existed, and nothing recalls the group.
     let history = membership.history();
     let had_other_members =
         membership.last_change() > history.map(History::since).unwrap_or_default();
-    let had_other_history = history.is_some_and(|history| catalog.has_begun(id, history.id()));
-    let was_split_off = catalog.source_of(id).is_some();
-    if !had_other_members && !had_other_history && !was_split_off {
+    if !had_other_members && !catalog.has_group(id) {
         return None;
     }
     let history = history.map(History::id);

@@ -16,14 +16,16 @@
 //! Most operations need nothing else. A [`restore`], a [`deletion`], and a [`split`] also have one
 //! action that the coordinator performs itself, and whose outcome it reports back to the driver.
 //!
-//! Two rules make all operations safe:
+//! Three rules make all operations safe:
 //!
 //! * While a [required node](crate::awaited) is silent, the driver sends no steps, starts no
 //!   action, and doesn't report success. The silent node might have the newest replica.
+//! * An operation with nothing left to do succeeds only if its [`promise`] holds.
 //! * The driver's [`Phase`] is never stored. If the coordinator crashes, a new driver on any node
 //!   starts from the first phase and works out what is left to do from its surveys.
 
 mod deletion;
+mod promise;
 mod restore;
 mod round;
 mod split;
@@ -38,7 +40,7 @@ pub use self::restore::{BackupCheck, BackupOutcome};
 pub use self::round::{AddressedStep, Round};
 pub use self::split::SplitResponse;
 use crate::awaited::Aim;
-use crate::{Beginning, Cut, Fact, Places, Plan, Planner, Survey, Task};
+use crate::{Beginning, Cut, Fact, Places, Plan, Planner, Survey};
 
 /// A rebalance requests at most this multiple of the leadership transfers that it needed at first.
 /// Without a limit, it might never finish, because a group can prefer another leader and each
@@ -170,6 +172,10 @@ pub enum Failure {
     Conflict(Vec<GroupId>),
     /// None of the given nodes can take a replica of these groups.
     NoPlace(Vec<GroupId>),
+    /// No responding node has data of these groups, although nobody has deleted them.
+    Missing(Vec<GroupId>),
+    /// These groups have their data, but too many of their replicas have stopped to elect a leader.
+    NotRunning(Vec<GroupId>),
     /// The coordinator couldn't perform an action, for the given reason.
     Local(String),
 }
@@ -180,6 +186,10 @@ pub struct Driver {
     goal: Goal,
     options: Options,
     phase: Phase,
+    /// Whether a survey has shown that the node which the goal names exists.
+    has_found_node: bool,
+    /// The groups that were missing from the previous survey.
+    missed: BTreeSet<GroupId>,
 }
 
 /// What an operation remembers between rounds.
@@ -226,7 +236,15 @@ impl Driver {
                 "{me} cannot readmit itself; call `readmit_node` on another node"
             )));
         }
-        Ok(Self { goal, options, phase: Phase::Initial })
+        if let Goal::Readmit(node) = goal
+            && options.lost.contains(&node)
+        {
+            return Err(Failure::Invalid(format!(
+                "{node} must be running to be readmitted, so it cannot be passed to `without`"
+            )));
+        }
+        let missed = BTreeSet::new();
+        Ok(Self { goal, options, phase: Phase::Initial, has_found_node: false, missed })
     }
 
     /// Returns what the operation is meant to achieve.
@@ -251,7 +269,8 @@ impl Driver {
 
         // A restore can create the first group, and a repeated deletion may find none. For the
         // other goals, finding no groups means that this node doesn't know the cluster.
-        let needs_groups = !matches!(self.goal, Goal::Restore(_) | Goal::Delete(_));
+        let needs_groups = !matches!(self.goal, Goal::Restore(_) | Goal::Delete(_))
+            && self.missing_groups(survey).is_empty();
         if needs_groups && survey.groups.is_empty() && silent.is_empty() {
             let reason = "found no groups; run the operation on a node that has a group";
             return Err(Failure::Invalid(reason.to_owned()));
@@ -269,37 +288,17 @@ impl Driver {
             Goal::Rebalance => self.plan_rebalance(survey, &silent),
         };
         let plan = self.planner(survey).complete(plan);
-        Ok(Next::Round(self.round(plan, silent)))
+        let round = self.round(plan, silent);
+        Ok(Next::Round(self.check_promise(survey, round)))
     }
 
     /// Returns the node that the caller has to record as drained after the `last` round.
     ///
-    /// Later operations don't wait for a drained node. A node therefore isn't recorded after a
-    /// conflict, because it may have the replica that the user decides to keep.
+    /// Later operations don't wait for a drained node, so only a drain that succeeded is recorded.
+    /// After a failure, the node may have a replica that the user still needs.
     pub fn drained_node(&self, survey: &Survey, last: &Round) -> Option<NodeId> {
         let Goal::Drain(node) = self.goal else { return None };
-        let has_conflict = last.plan.values().any(|task| *task == Task::Conflict);
-        if last.result.is_none() || has_conflict || survey.members().contains(&node) {
-            return None;
-        }
-        Some(node)
-    }
-
-    /// Returns the groups that a recovery can't bring back, because the catalog knows them but no
-    /// responding node has any of their data. The caller has to tell the user about them.
-    ///
-    /// They don't fail the recovery, because the user may have removed their replicas on purpose.
-    pub fn missing_groups(&self, survey: &Survey, round: &Round) -> BTreeSet<GroupId> {
-        // Until the last round, a silent node or an unfinished split may still supply a group.
-        if self.goal != Goal::Recover || round.result.is_none() {
-            return BTreeSet::new();
-        }
-        let is_found = |id: &GroupId| {
-            let Some(group) = survey.groups.get(id) else { return false };
-            group.all().any(|(_, replica)| !replica.membership.is_empty() || replica.is_unread())
-        };
-        let catalog = &survey.catalog;
-        catalog.groups().filter(|id| !is_found(id) && !catalog.has_ended(*id)).collect()
+        (last.result == Some(Ok(())) && !survey.members().contains(&node)).then_some(node)
     }
 
     /// Returns the nodes that must respond before the operation can continue, but didn't.

@@ -74,6 +74,7 @@
 //! | `beginning` | What does a node record and write when it starts a new lineage? |
 //! | `deletion` | Which lineages does a deletion end, and which replicas may then be discarded? |
 //! | `creation` | Is a group ID free? |
+//! | `majority` | May the nodes that responded speak for the whole cluster? |
 //! | `split` | How far has a split come, and is it still possible? |
 //! | `step` | What can a node be told to do, and what does it check first? |
 //!
@@ -86,6 +87,7 @@ mod catalog;
 mod creation;
 mod deletion;
 mod driver;
+mod majority;
 mod plan;
 mod recovery;
 mod restore;

@@ -21,7 +21,7 @@ mod replica;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_core::{EntryId, GroupId, HistoryId, Incarnation, NodeId};
+use raft_core::{GroupId, HistoryId, Incarnation, NodeId};
 
 pub use self::group::{Group, Retired};
 pub use self::replica::{PendingSplit, Release, Replica, ReplicaHealth, ReplicaState};
@@ -124,13 +124,22 @@ impl Survey {
     /// with data, only an unseen lineage could be running elsewhere.
     pub(crate) fn may_run_elsewhere(&self, id: GroupId) -> bool {
         let should_exist = self.catalog.has_group(id) && !self.catalog.has_ended(id);
-        let has_found_quorum = self.groups.get(&id).is_some_and(|group| {
-            let has_entries = |node| {
-                group.replicas.get(&node).is_some_and(|replica| replica.last != EntryId::ZERO)
-            };
-            !group.membership.is_empty() && group.membership.has_quorum(has_entries)
-        });
+        let has_found_quorum = self.groups.get(&id).is_some_and(Group::has_responding_quorum);
         (should_exist && !has_found_quorum) || self.has_unseen_history(id)
+    }
+
+    /// Returns whether there's any sign that a node exists or once existed.
+    pub(crate) fn knows_node(&self, node: NodeId) -> bool {
+        let is_in_catalog = self.catalog.has_node(node) || self.catalog.is_current(node);
+        is_in_catalog || self.answers(node) || self.members().contains(&node)
+    }
+
+    /// Returns the groups that the catalog knows and that weren't deleted, but of which no
+    /// responding node has any data. The source of an unfinished split has its new group's data.
+    pub(crate) fn missing_groups(&self) -> BTreeSet<GroupId> {
+        let has_data = |replica: &Replica| !replica.membership.is_empty() || replica.is_unread();
+        let is_found = |id| self.all_replicas(id).any(has_data) || self.source_of(id).is_some();
+        self.catalog.groups().filter(|id| !is_found(*id) && !self.catalog.has_ended(*id)).collect()
     }
 
     /// Returns whether the catalog has a group that wasn't deleted and that no response describes.

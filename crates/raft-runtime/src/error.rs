@@ -406,6 +406,16 @@ pub enum StartError {
         /// The group.
         group: GroupId,
     },
+    /// A call into the group's previous state machine hasn't returned, and could still change the
+    /// data on disk.
+    #[error(
+        "the previous state machine of group {group} is stuck in a call and could still write to \
+         its data; restart the process"
+    )]
+    StateMachineHangs {
+        /// The group.
+        group: GroupId,
+    },
     /// The node has stopped, so it can't start a group.
     #[error("the node has stopped")]
     Stopped,
@@ -564,6 +574,26 @@ pub enum OperationError {
         .0.first().copied().unwrap_or_default()
     )]
     Conflict(Vec<GroupId>),
+    /// No reachable node has any data of these groups, although they were never deleted. The
+    /// operation completed for all other groups.
+    ///
+    /// Start the nodes that have the groups. If the data is lost, call
+    /// [`restore_group`](crate::GroupHost::restore_group) or
+    /// [`delete_group`](crate::GroupHost::delete_group) for each group. Then retry the operation.
+    #[error(
+        "no reachable node has {}; start a node that does, or call `restore_group` or \
+         `delete_group`, and retry",
+        name_groups(.0)
+    )]
+    Missing(Vec<GroupId>),
+    /// These groups have their data, but they can't elect a leader because too many of their
+    /// replicas have stopped. The recovery completed for all other groups.
+    #[error(
+        "too many replicas of {} have stopped; call `list` on each node to see why, and then \
+         `restart` them",
+        name_groups(.0)
+    )]
+    NotRunning(Vec<GroupId>),
     /// A node failed to carry out its part of the operation.
     #[error("{node}: {reason}")]
     Failed {
@@ -575,6 +605,18 @@ pub enum OperationError {
     /// This node has stopped.
     #[error("this node has stopped; retry the call on another node")]
     Stopped,
+}
+
+/// Names the first few groups for an error message, as in "groups 1, 2, 3".
+fn name_groups(groups: &[GroupId]) -> String {
+    const NAMED_MAX: usize = 20;
+    let named: Vec<String> = groups.iter().take(NAMED_MAX).map(GroupId::to_string).collect();
+    let named = named.join(", ");
+    match groups.len() {
+        1 => format!("group {named}"),
+        0 | 2..=NAMED_MAX => format!("groups {named}"),
+        all => format!("groups {named}, and {} more", all - NAMED_MAX),
+    }
 }
 
 /// How a node stopped.

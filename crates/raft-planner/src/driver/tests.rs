@@ -7,7 +7,7 @@ use raft_storage::FIRST;
 
 use super::*;
 use crate::{
-    Catalog, GroupFact, PendingSplit, Place, Release, Replica, ReplicaState, SplitFact, Step,
+    Catalog, GroupFact, PendingSplit, Place, Release, Replica, ReplicaState, SplitFact, Step, Task,
 };
 
 const GROUP: GroupId = GroupId::new(1);
@@ -109,6 +109,18 @@ impl Cluster {
         round
     }
 
+    /// Returns the result of an operation that has no steps to take.
+    fn result(&self, driver: &mut Driver) -> Result<(), Failure> {
+        (0..2).find_map(|_| self.round(driver).result).expect("two surveys are enough")
+    }
+
+    /// Returns whether the nodes that are up may create a group, as `caller` sees it.
+    fn has_majority(&self, caller: NodeId) -> bool {
+        let others = self.catalog.nodes().map(|(node, _)| node).filter(|node| *node != caller);
+        let responses = others.map(|node| (node, self.up.contains(&node))).collect();
+        self.survey().check_majority(&responses, &BTreeSet::new()).is_ok()
+    }
+
     /// Returns the steps of a round that isn't the last, each with the ID of its node.
     fn steps(&self, driver: &mut Driver) -> Vec<(u64, Step)> {
         let round = self.round(driver);
@@ -141,11 +153,14 @@ fn an_operation_that_cannot_run_on_its_coordinator_is_rejected() {
     assert!(Driver::new(Goal::Recover, without_coordinator).is_err());
     assert!(Driver::new(Goal::Restore(GROUP), options(&[2, 3])).is_err());
     assert!(Driver::new(Goal::Readmit(node(1)), options(&[])).is_err());
+    let without_node = Options { lost: [node(2)].into(), ..options(&[]) };
+    assert!(Driver::new(Goal::Readmit(node(2)), without_node).is_err());
 }
 
 #[test]
 fn a_node_that_finds_no_groups_reports_no_success() {
-    let cluster = Cluster { replicas: BTreeMap::new(), ..Cluster::new() };
+    let (replicas, catalog) = Default::default();
+    let cluster = Cluster { replicas, catalog, ..Cluster::new() };
     for goal in [Goal::Recover, Goal::Rebalance, Goal::Drain(node(2)), Goal::Delete(PART)] {
         assert!(matches!(cluster.next(&mut start(goal, &[1])), Err(Failure::Invalid(_))));
     }
@@ -181,15 +196,15 @@ fn a_drain_is_recorded_only_when_the_node_has_left_every_group() {
     assert_eq!(stuck.drained_node(&cluster.survey(), &last), None);
 
     let mut done = start(Goal::Drain(node(4)), &[1, 2]);
-    let mut last = cluster.round(&mut done);
+    let last = cluster.round(&mut done);
     assert_eq!(last.result, Some(Ok(())));
     assert_eq!(done.drained_node(&cluster.survey(), &last), Some(node(4)));
-    last.plan.insert(GROUP, Task::Conflict);
+    let last = Round { result: Some(Err(Failure::Conflict(vec![GROUP]))), ..last };
     assert_eq!(done.drained_node(&cluster.survey(), &last), None);
 }
 
 #[test]
-fn a_drain_waits_only_briefly_for_a_node_that_may_have_an_unseen_group() {
+fn a_drain_waits_briefly_for_a_node_that_may_have_an_unseen_group_and_then_fails() {
     let mut cluster = Cluster::new();
     cluster.add_group(PART, &[4], LINEAGE);
     cluster.stop(4);
@@ -198,23 +213,41 @@ fn a_drain_waits_only_briefly_for_a_node_that_may_have_an_unseen_group() {
     let mut driver = Driver::new(Goal::Drain(node(4)), options).unwrap();
     assert_eq!(cluster.round(&mut driver).silent, [node(4)]);
     let later = driver.handle_survey(drain_wait_max, &cluster.survey());
-    assert!(matches!(later, Ok(Next::Round(Round { result: Some(Ok(())), .. }))), "{later:?}");
+    let Ok(Next::Round(last)) = later else { panic!("{later:?}") };
+    assert_eq!(last.result, Some(Err(Failure::Missing(vec![PART]))));
+    assert_eq!(driver.drained_node(&cluster.survey(), &last), None);
 }
 
 #[test]
-fn a_silent_node_is_known_to_be_unused_only_if_every_group_has_a_quorum_without_it() {
+fn at_most_one_side_of_a_partition_may_create_groups() {
+    for placement in [&[&[1, 2, 3][..]][..], &[&[1, 2, 3], &[3, 4, 5]], &[&[1, 2, 3], &[7]]] {
+        let mut cluster = Cluster::new();
+        for id in 5..=7 {
+            cluster.catalog.learn(cluster.catalog.news_of(node(id), Some("old".into())));
+        }
+        for (group, voters) in [GROUP, PART].into_iter().zip(placement) {
+            cluster.add_group(group, voters, LINEAGE);
+        }
+        let mut may_create = |side: u8| {
+            cluster.up = (1..=7).filter(|id| side >> id & 1 == 1).map(node).collect();
+            cluster.up.iter().any(|caller| cluster.has_majority(*caller))
+        };
+        for side in 0..=u8::MAX {
+            assert!(!(may_create(side) && may_create(!side)), "{placement:?}: {side:#b}");
+        }
+    }
+}
+
+#[test]
+fn silent_nodes_that_are_in_no_group_do_not_count_toward_a_majority() {
     let mut cluster = Cluster::new();
     cluster.stop(3);
     cluster.stop(4);
-    assert_eq!(cluster.survey().nodes_in_use(), Some([1, 2, 3].map(node).into()));
+    assert!(cluster.has_majority(node(1)));
     cluster.add_group(PART, &[4], LINEAGE);
-    assert_eq!(cluster.survey().nodes_in_use(), None);
-
-    // The group may have moved on since node 1 last heard from it.
-    let mut cluster = Cluster::new();
-    cluster.stop(2);
-    cluster.stop(3);
-    assert_eq!(cluster.survey().nodes_in_use(), None);
+    assert!(!cluster.has_majority(node(1)));
+    cluster.up.insert(node(3));
+    assert!(cluster.has_majority(node(1)), "one group without a quorum blocks nothing");
 }
 
 #[test]
@@ -230,27 +263,79 @@ fn an_address_change_waits_only_for_the_node_that_has_moved() {
 }
 
 #[test]
-fn a_recovery_names_the_groups_that_are_lost_but_not_those_that_were_deleted() {
-    let missing = |cluster: &Cluster| {
-        let mut driver = start(Goal::Recover, &[]);
-        let round = cluster.round(&mut driver);
-        Vec::from_iter(driver.missing_groups(&cluster.survey(), &round))
-    };
+fn a_recovery_fails_with_the_groups_that_are_lost_but_not_those_that_were_deleted() {
+    let recover = |cluster: &Cluster| cluster.result(&mut start(Goal::Recover, &[]));
+    let lost = |groups: &[GroupId]| Err(Failure::Missing(groups.to_vec()));
     let mut cluster = Cluster::new();
     cluster.add_group(PART, &[4], LINEAGE);
-    assert_eq!(missing(&cluster), []);
-    cluster.stop(4);
-    assert_eq!(missing(&cluster), [], "the recovery is still waiting for node 4");
-    cluster.up.insert(node(4));
+    assert_eq!(recover(&cluster), Ok(()));
     *cluster.replica(PART, 4) = Replica { state: ReplicaState::Following, ..Replica::default() };
-    assert_eq!(missing(&cluster), [PART], "an empty replica has no data");
-    cluster.replicas.remove(&(PART, node(4)));
-    assert_eq!(missing(&cluster), [PART]);
-
-    record_deletion(&mut cluster);
+    assert_eq!(recover(&cluster), lost(&[PART]), "an empty replica has no data");
     cluster.replicas.clear();
-    cluster.add_group(GroupId::new(3), &[1], LINEAGE);
-    assert_eq!(missing(&cluster), [PART]);
+    assert_eq!(recover(&cluster), lost(&[GROUP, PART]));
+    record_deletion(&mut cluster);
+    assert_eq!(recover(&cluster), lost(&[PART]));
+}
+
+#[test]
+fn a_lost_group_fails_only_the_operations_that_may_cover_it() {
+    let mut cluster = Cluster::new();
+    cluster.add_group(PART, &[4], LINEAGE);
+    cluster.replicas.remove(&(PART, node(4)));
+    let update = || Goal::UpdateAddress { node: node(4), address: "new".into() };
+    for goal in [Goal::Rebalance, Goal::Drain(node(4)), update()] {
+        assert_eq!(cluster.result(&mut start(goal, &[1, 2, 3])), Ok(()));
+    }
+    let lost = Err(Failure::Missing(vec![PART]));
+    assert_eq!(cluster.result(&mut start(Goal::Readmit(node(4)), &[])), lost);
+    cluster.stop(4);
+    for goal in [Goal::Recover, Goal::Drain(node(4)), update()] {
+        let options = Options { lost: [node(4)].into(), ..options(&[1]) };
+        assert_eq!(cluster.result(&mut Driver::new(goal, options).unwrap()), lost);
+    }
+}
+
+#[test]
+fn a_group_that_appears_during_a_survey_is_not_lost() {
+    let (mut cluster, mut driver) = (Cluster::new(), start(Goal::Recover, &[]));
+    cluster.catalog.learn([Fact::Group(PART, GroupFact::Created(0))]);
+    assert_eq!(cluster.steps(&mut driver), []);
+    cluster.add_group(PART, &[4], LINEAGE);
+    assert_eq!(cluster.round(&mut driver).result, Some(Ok(())));
+}
+
+#[test]
+fn a_recovery_fails_with_the_groups_whose_replicas_have_stopped() {
+    let mut cluster = Cluster::new();
+    cluster.replica(GROUP, 1).state = ReplicaState::Stopped;
+    assert_eq!(cluster.result(&mut start(Goal::Recover, &[])), Ok(()));
+    cluster.replica(GROUP, 2).state = ReplicaState::Stopped;
+    let stopped = Err(Failure::NotRunning(vec![GROUP]));
+    assert_eq!(cluster.result(&mut start(Goal::Recover, &[])), stopped);
+}
+
+#[test]
+fn an_operation_on_a_mistyped_node_fails() {
+    let update = Goal::UpdateAddress { node: node(33), address: "new".into() };
+    for goal in [Goal::Drain(node(33)), Goal::Readmit(node(33)), update] {
+        let result = Cluster::new().result(&mut start(goal, &[1]));
+        assert!(matches!(result, Err(Failure::Invalid(_))), "{result:?}");
+    }
+}
+
+#[test]
+fn the_deletion_of_a_lost_group_waits_for_all_nodes_and_keeps_a_replica_that_returns() {
+    let mut cluster = Cluster::new();
+    cluster.replicas.clear();
+    cluster.stop(4);
+    assert_eq!(cluster.round(&mut start(Goal::Delete(GROUP), &[])).silent, [node(4)]);
+    cluster.up.insert(node(4));
+    let mut driver = record_deletion(&mut cluster);
+    assert_eq!(cluster.round(&mut driver).result, Some(Ok(())));
+
+    cluster.add_group(GROUP, &[4], LINEAGE);
+    let conflict = Err(Failure::Conflict(vec![GROUP]));
+    assert_eq!(cluster.result(&mut start(Goal::Recover, &[])), conflict);
 }
 
 #[test]

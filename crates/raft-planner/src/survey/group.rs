@@ -135,6 +135,13 @@ impl Group {
         self.replicas.values().any(|replica| replica.last != EntryId::ZERO || replica.is_unread())
     }
 
+    /// Returns whether a quorum of the group's voters responded with log entries.
+    pub(crate) fn has_responding_quorum(&self) -> bool {
+        let has_entries =
+            |node| self.replicas.get(&node).is_some_and(|replica| replica.last != EntryId::ZERO);
+        !self.membership.is_empty() && self.membership.has_quorum(has_entries)
+    }
+
     /// Returns whether all that's left of the group is retired replicas, and perhaps empty ones.
     pub(crate) fn is_all_retired(&self) -> bool {
         self.membership.is_empty() && !self.retired.is_empty()

@@ -58,6 +58,7 @@ pub(crate) struct Application {
     queue: Arc<PoolQueue>,
     manager: Arc<SnapshotManager>,
     holds_blobs: bool,
+    is_on_disk: bool,
     pool: Pool,
 }
 
@@ -84,6 +85,8 @@ struct PoolQueue {
     done: AtomicUsize,
     is_loading: AtomicBool,
     pulse: Arc<Pulse>,
+    /// Never sends. It comes after the worker, so that it's dropped after the state machine.
+    alive: Mutex<Option<mpsc::Sender<()>>>,
 }
 
 /// The main loop applies quick entries itself if they take at most this long, estimated from
@@ -92,7 +95,7 @@ const QUICK_MAX: Duration = Duration::from_millis(2);
 
 impl Application {
     pub(crate) fn new(
-        applier: Applier,
+        mut applier: Applier,
         group: GroupQueue,
         shared: Arc<Shared>,
         clock: Clock,
@@ -101,6 +104,7 @@ impl Application {
     ) -> Self {
         let (id, span) = (group.id, group.span.clone());
         let (pulse, holds_blobs) = (applier.pulse(), applier.holds_blobs());
+        let is_on_disk = applier.is_on_disk();
         let worker = Worker {
             applier,
             group,
@@ -122,8 +126,19 @@ impl Application {
         };
         let (jobs, pending) = (Mutex::default(), AtomicUsize::new(0));
         let (worker, done, is_loading) = (Mutex::new(worker), 0.into(), false.into());
-        let queue = Arc::new(PoolQueue { jobs, pending, worker, done, is_loading, pulse });
-        Self { group: id, span, queue, manager, holds_blobs, pool }
+        let alive = Mutex::default();
+        let queue = Arc::new(PoolQueue { jobs, pending, worker, done, is_loading, pulse, alive });
+        Self { group: id, span, queue, manager, holds_blobs, is_on_disk, pool }
+    }
+
+    /// If the state machine keeps its data on disk, returns a channel that disconnects once the
+    /// state machine has been dropped. A stuck call can delay that beyond [`stop`](Self::stop).
+    pub(crate) fn watch_writer(&self) -> Option<mpsc::Receiver<()>> {
+        self.is_on_disk.then(|| {
+            let (sender, receiver) = mpsc::channel();
+            *self.queue.alive.lock() = Some(sender);
+            receiver
+        })
     }
 
     pub(crate) fn submit(&self, job: Job) {

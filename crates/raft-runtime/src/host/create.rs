@@ -53,7 +53,10 @@ const RETRIES_PER_FULL_PROBE: u64 = 8;
 impl GroupHost {
     /// Creates groups with the given members and starts them on every member.
     ///
-    /// You can call this method on any node. It waits for unreachable members without a timeout.
+    /// You can call this method on any node. It waits without a timeout until it reaches all of
+    /// `members` and a majority of the cluster's nodes, so that two sides of a network partition
+    /// can't both use the same ID.
+    ///
     /// Creating many groups in one call is efficient, because hundreds of groups share one disk
     /// sync. The call returns before the groups have leaders, which they elect about two heartbeat
     /// intervals later. Requests wait for that election. On a node that was started with
@@ -64,8 +67,8 @@ impl GroupHost {
     /// disk from creating one of its groups a second time.
     ///
     /// That protection fails if all initial members of a group have lost their disks. Don't call
-    /// this method for such a group, because it would be created again, empty. Nodes that can't
-    /// reach each other can also create the same ID twice, which later operations report as a
+    /// this method for such a group, because it would be created again, empty. Nodes that don't
+    /// know of any group yet can also create the same ID twice, which later operations report as a
     /// [conflict](crate::Operation#conflicts).
     ///
     /// # Errors
@@ -85,8 +88,8 @@ impl GroupHost {
     /// Creates groups like [`create_groups`](Self::create_groups), but works while some nodes are
     /// down.
     ///
-    /// The call needs a majority of `members` and a majority of the nodes that are in any
-    /// group. The remaining members get the groups when they come back.
+    /// The call needs only a majority of `members`, in addition to a majority of the cluster. The
+    /// remaining members get the groups when they come back.
     ///
     /// Don't call this method for an existing group if all of its initial members that are running
     /// have lost their disks. The group would be created again, empty.
@@ -188,20 +191,22 @@ impl<'a> Creator<'a> {
     /// Merges this node's catalog with those of the other nodes, and returns the nodes that
     /// responded.
     ///
-    /// A call that may go ahead without some members needs a majority of the cluster instead. Two
-    /// majorities of the same nodes overlap, so the call learns of the IDs that other such calls
-    /// reserved. `majority.rs` explains which nodes count.
+    /// The call needs a majority of the cluster. Two majorities overlap, so the call learns of the
+    /// IDs that other calls have reserved.
     async fn exchange_catalogs(&mut self) -> Result<BTreeSet<NodeId>, OperationError> {
         let mut retries: u64 = 0;
         loop {
-            let others = self.nodes.exchange(&[]).await;
+            let mut others = self.nodes.exchange(&[]).await;
             let responders: BTreeSet<NodeId> = others
                 .iter()
                 .filter(|(_, has_responded)| **has_responded)
                 .map(|(node, _)| *node)
                 .collect();
             if self.awaited == Awaited::All {
-                return Ok(responders);
+                // The call is going to wait for every member, so they all count as responding.
+                for (node, has_responded) in &mut others {
+                    *has_responded |= self.members.contains_key(node);
+                }
             }
             let Err(node) = self.nodes.check_majority(&others).await else { return Ok(responders) };
             retries += 1;

@@ -217,6 +217,9 @@ pub(super) struct Inner {
     pub(super) changing: Mutex<()>,
     /// The databases of the replicas that have been started, for use in a later deletion.
     pub(super) databases: Mutex<BTreeMap<GroupId, Arc<OwnData>>>,
+    /// For each stopped replica whose state machine may still write to its data on disk, a channel
+    /// that disconnects when it no longer can.
+    pub(super) writers: Mutex<BTreeMap<GroupId, std::sync::mpsc::Receiver<()>>>,
     /// The splits that are in progress on this node.
     pub(super) splits: Mutex<Splits>,
     /// The counters of the replicas that have stopped.
@@ -395,6 +398,7 @@ impl GroupHost {
             idle: Mutex::new(stored.into_iter().map(|id| (id, Idle::NotStarted)).collect()),
             changing: Mutex::default(),
             databases: Mutex::default(),
+            writers: Mutex::default(),
             splits: Mutex::default(),
             totals: Mutex::default(),
             is_stopping: AtomicBool::new(false),

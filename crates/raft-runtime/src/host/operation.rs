@@ -163,7 +163,8 @@ impl Operation {
     }
 
     /// Tells the operation not to wait for these nodes, because they are permanently gone. The
-    /// operation places no replicas on them, and it can't see groups that exist only on them.
+    /// operation places no replicas on them, and a group that exists only on them counts as
+    /// [missing](OperationError::Missing).
     pub fn without(mut self, lost: impl IntoIterator<Item = NodeId>) -> Self {
         self.options.lost.extend(lost);
         self

@@ -72,6 +72,7 @@ impl GroupHost {
 
     /// Returns a fresh state machine to which the group's whole log has been applied.
     fn replay(&self, id: GroupId) -> Result<Applier, StartError> {
+        self.await_earlier_writer(id)?;
         let group = self.configured(id);
         let (new_state, types) = (group.applier.ok_or(NO_STATE_MACHINE)?, group.types);
         let log = self.with_storage(move |storage| read_log(storage, id, types))??.restored;

@@ -19,6 +19,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{RecvTimeoutError, TryRecvError};
 
 use bytes::Bytes;
 use raft_core::{EntryId, GroupId, Membership, StateMachine, Status};
@@ -150,6 +151,7 @@ impl GroupBuilder {
         let _span = queue.span.clone().entered();
 
         let applier = applier.ok_or(StartError::Missing("state machine"))?;
+        host.await_earlier_writer(id)?;
         let log = host.with_storage(move |storage| read_log(storage, id, types))??;
         let mut recovered = recover(&resources.opened, log, applier, &settings.config)?;
         let unfinished_splits = recovered.applier.take_new_groups();
@@ -233,6 +235,18 @@ impl GroupHost {
         self.reserve(id).ok()
     }
 
+    /// Waits until the state machine of a stopped replica can no longer write to its data on disk,
+    /// which a new state machine is about to use. This blocks. The ID must be reserved.
+    pub(super) fn await_earlier_writer(&self, id: GroupId) -> Result<(), StartError> {
+        let Some(writer) = self.inner.writers.lock().remove(&id) else { return Ok(()) };
+        let patience = self.inner.settings.operation_timeout;
+        if writer.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+            self.inner.writers.lock().insert(id, writer);
+            return Err(StartError::StateMachineHangs { group: id });
+        }
+        Ok(())
+    }
+
     /// Remembers a replica's database for a later deletion. A read from before a restart may still
     /// be using the previous instance, and the deletion has to wait for that read too.
     fn register_database(&self, id: GroupId, database: OwnData) {
@@ -300,6 +314,11 @@ impl GroupHost {
         let id = main_loop.group;
         let was_removed = matches!(outcome, Err(Halted::Removed));
         let patience = self.inner.settings.operation_timeout;
+        if let Some(writer) = main_loop.application.watch_writer() {
+            let mut writers = self.inner.writers.lock();
+            writers.retain(|_, earlier| earlier.try_recv() == Err(TryRecvError::Empty));
+            writers.insert(id, writer);
+        }
         // A state machine that is still loading a snapshot gets no extra time.
         let awaits_load = false;
         let end = close_group(main_loop, outcome, |main_loop| {

@@ -361,18 +361,10 @@ async fn recover_names_a_group_whose_backup_is_missing_from_a_rebuilt_cluster() 
 
     let cluster = Cluster::new(1, 0).await;
     in_time(cluster[1].import_catalog(catalog, nodes(&[1]))).await.unwrap();
-    let last_report = async || {
-        let (sender, reports) = std::sync::mpsc::channel();
-        let recover = cluster[1].recover();
-        in_time(recover.on_progress(move |progress| sender.send(progress.to_string()).unwrap()))
-            .await
-            .unwrap();
-        reports.try_iter().last().unwrap()
-    };
     in_time(cluster[1].restore_group(ID, nodes(&[1]), backup("head"))).await.unwrap();
-    assert_eq!(last_report().await, "0 of 1 groups remaining; found no replica of group 9");
+    assert_eq!(in_time(cluster[1].recover()).await, Err(OperationError::Missing(vec![new])));
     in_time(cluster[1].restore_group(new, nodes(&[1]), backup("tail"))).await.unwrap();
-    assert_eq!(last_report().await, "0 of 2 groups remaining");
+    in_time(cluster[1].recover()).await.unwrap();
     cluster.end().await;
 }
 
@@ -592,13 +584,14 @@ async fn a_node_with_the_last_replica_of_a_disputed_history_is_not_drained() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drained_node_that_returns_with_the_only_replica_of_a_group_is_found_again() {
+async fn a_node_that_is_down_with_the_only_replica_of_a_group_is_drained_only_when_it_returns() {
     let (mut cluster, own) = (Cluster::new(2, 1).await, GroupId::new(2));
     in_time(cluster[1].create_groups([own], nodes(&[2]))).await.unwrap();
     cluster.write(2, 2, "only").await;
     in_time(until(async || cluster[1].raft(ID)).await.remove_member(node(2))).await.unwrap();
     cluster.stop(2).await;
-    in_time(cluster[1].drain(node(2), nodes(&[1]))).await.unwrap();
+    let drained = in_time(cluster[1].drain(node(2), nodes(&[1]))).await;
+    assert_eq!(drained, Err(OperationError::Missing(vec![own])));
     cluster.start(2).await;
     until(async || cluster[1].placements().await.remove(&own)).await;
     in_time(cluster[1].drain(node(2), nodes(&[1]))).await.unwrap();

@@ -40,6 +40,32 @@ async fn nodes_that_have_left_all_groups_do_not_count_toward_a_majority() {
     cluster.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_that_have_left_all_groups_create_none_while_they_are_cut_off() {
+    let (mut cluster, new) = (Cluster::empty(), GroupId::new(2));
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    in_time(cluster[1].create_groups([ID], nodes(&[1, 2, 3]))).await.unwrap();
+    for former in [1, 2] {
+        cluster.read(former, 1).await;
+        until(async || cluster[former].remove(ID).await.ok()).await;
+    }
+    cluster.stop(3).await;
+
+    // The calls never end by themselves, so the test can only give them time to go wrong.
+    let calls = async {
+        tokio::select! {
+            ended = cluster[1].add_groups([new], nodes(&[1, 2])) => ended,
+            ended = cluster[2].create_groups([new], nodes(&[1, 2])) => ended,
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(1), calls).await.unwrap_err();
+    cluster.start(3).await;
+    in_time(cluster[1].add_groups([new], nodes(&[1, 2]))).await.unwrap();
+    cluster.end().await;
+}
+
 /// The address at which each node really is.
 type Addresses = Arc<Mutex<BTreeMap<NodeId, String>>>;
 

@@ -267,3 +267,36 @@ async fn the_old_replicas_stay_stopped_once_the_backup_has_replaced_one_that_can
     assert_eq!(cluster.read(3, 1).await, "saved");
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_fails_with_the_lost_groups_until_each_is_restored_or_deleted() {
+    let (mut cluster, lost) = (Cluster::new(2, 1).await, [7, 8].map(GroupId::new));
+    in_time(cluster[1].create_groups(lost, nodes(&[2]))).await.unwrap();
+    cluster.wipe(2).await;
+    let error = in_time(cluster[1].recover()).await.unwrap_err();
+    assert!(error.to_string().starts_with("no reachable node has groups 7, 8;"), "{error}");
+    assert_eq!(cluster.read(2, 1).await, "1", "the other group has been recovered");
+    let readmit = || in_time(cluster[1].readmit_node(node(2)));
+    assert_eq!(readmit().await, Err(OperationError::Missing(lost.into())));
+
+    in_time(cluster[1].restore_group(lost[0], nodes(&[1]), backup("saved"))).await.unwrap();
+    in_time(cluster[1].delete_group(lost[1])).await.unwrap();
+    in_time(cluster[1].recover()).await.unwrap();
+    readmit().await.unwrap();
+    in_time(cluster[1].restore_group(lost[1], nodes(&[1]), backup("back"))).await.unwrap();
+    assert_eq!(cluster.read(1, 8).await, "back");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_reports_a_stopped_group_but_not_one_that_its_last_member_has_left() {
+    let (cluster, [stopped, left]) = (Cluster::new(1, 2).await, [1, 2].map(GroupId::new));
+    cluster[1].remove(left).await.unwrap();
+    cluster[1].raft(stopped).unwrap().shutdown().await;
+    until(async || (cluster[1].counts().stopped == 1).then_some(())).await;
+    let recovered = in_time(cluster[1].recover()).await;
+    assert_eq!(recovered, Err(OperationError::NotRunning(vec![stopped])));
+    cluster[1].restart(stopped).await.unwrap();
+    in_time(cluster[1].recover()).await.unwrap();
+    cluster.end().await;
+}

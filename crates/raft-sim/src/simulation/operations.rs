@@ -9,6 +9,7 @@
 //! disks between any two steps. Whenever a node deletes a replica, the run checks that an operator
 //! asked for that or that the writes survive elsewhere. After the storm, all faults end and
 //! `recover` runs. It must finish, and it must report a conflict if two groups own the same key.
+//! Whenever a recovery or a drain succeeds, the run checks that no group is unaccounted for.
 
 mod callers;
 mod consensus;
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use raft_core::{EntryId, GroupId, HistoryId, Incarnation, Membership, NodeId};
-use raft_planner::{Catalog, Fact};
+use raft_planner::{self as planner, Catalog, Fact, Goal};
 use raft_storage::Split;
 
 use self::callers::{Caller, Status};
@@ -88,6 +89,8 @@ struct World {
     backups: Vec<(GroupId, Shard)>,
     /// The histories that a caller has seen, and has asked to replace or to delete.
     condemned: BTreeSet<HistoryId>,
+    /// The groups that an operator has deleted, or whose last member has left.
+    deleted: BTreeSet<GroupId>,
     /// The histories that have ended, each with the disk that has ended it.
     ended: BTreeMap<HistoryId, Incarnation>,
     /// The histories that a survivor has continued, each with its last entry.
@@ -115,6 +118,7 @@ fn run(choices: &Choices) -> Result<(), String> {
         callers: Vec::new(),
         backups: Vec::new(),
         condemned: BTreeSet::new(),
+        deleted: BTreeSet::new(),
         ended: BTreeMap::new(),
         survivors: BTreeMap::new(),
         count: NODES,
@@ -194,8 +198,8 @@ impl World {
         for mut caller in std::mem::take(&mut self.callers) {
             match self.advance(&mut caller)? {
                 Status::Running => self.callers.push(caller),
-                Status::Ended { unresolved } => {
-                    self.story.push(format!("{} is done {unresolved:?}", caller.node));
+                Status::Ended(result) => {
+                    self.story.push(format!("{} is done: {result:?}", caller.node));
                 }
             }
         }
@@ -263,19 +267,43 @@ impl World {
             self.exchange(all[0], *node)?;
         }
         self.story.push("calm".to_owned());
-        let mut caller = Caller::final_recovery(all[0]);
+        let mut result = self.run_calmly(Goal::Recover)?;
+        if let Err(planner::Failure::Missing(lost)) = result {
+            self.check_lost(&lost)?;
+            // The operator has no backups, and follows the error's other remedy.
+            for id in lost {
+                self.run_calmly(Goal::Delete(id))?
+                    .map_err(|failure| format!("lost group {id} is not deleted: {failure:?}"))?;
+            }
+            result = self.run_calmly(Goal::Recover)?;
+        }
+        match result {
+            // The operator has been told about a conflict.
+            Err(planner::Failure::Conflict(_)) => Ok(()),
+            Err(planner::Failure::Missing(lost)) => Err(format!("{lost:?} stay missing")),
+            Ok(()) | Err(_) => self.check_owners(),
+        }
+    }
+
+    /// Runs an operation to its end while there are no faults, and returns its result.
+    fn run_calmly(&mut self, goal: Goal) -> Result<Result<(), planner::Failure>, String> {
+        let node = *self.nodes.keys().next().expect("there are nodes");
+        let mut caller = Caller::patient(node, goal.clone());
         for _ in 0..STORM_STEPS {
             self.step(0)?;
-            match self.advance(&mut caller)? {
-                Status::Running => {}
-                Status::Ended { unresolved } if unresolved.is_empty() => {
-                    return self.check_owners();
-                }
-                // The operator has been told about a conflict.
-                Status::Ended { .. } => return Ok(()),
+            if let Status::Ended(result) = self.advance(&mut caller)? {
+                return Ok(result.expect("a patient caller never gives up"));
             }
         }
-        Err(format!("recover does not end: {:?}", caller.plan()))
+        Err(format!("{goal:?} does not end: {:?}", caller.plan()))
+    }
+
+    /// Checks that no node has a replica of a group that a recovery has reported as lost.
+    fn check_lost(&self, lost: &[GroupId]) -> Result<(), String> {
+        match self.replicas().find(|(_, id, _)| lost.contains(id)) {
+            Some((node, id, _)) => Err(format!("group {id} is reported lost, but {node} has it")),
+            None => Ok(()),
+        }
     }
 
     /// Checks that no group has two leaders, and that no key belongs to two groups.

@@ -74,8 +74,8 @@ impl GroupHost {
     /// Deletes this node's replica of a group without asking the other members and without keeping
     /// a copy. To keep a copy, use [`discard`](Self::discard).
     ///
-    /// Use this method if the group has lost its quorum, or if you're deleting the group on all
-    /// nodes at the same time.
+    /// Use this method if the group has lost its quorum. To delete the group on all nodes, use
+    /// [`delete_group`](Self::delete_group), or later operations will report the group as lost.
     ///
     /// The node remains a member. If the other members are still running, they treat the deletion
     /// like a lost disk. When the group starts on this node again, the node receives the data again

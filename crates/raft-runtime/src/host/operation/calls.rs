@@ -17,6 +17,11 @@ impl GroupHost {
     ///
     /// Call this method on a different node. The operation completes when the readmitted node is a
     /// voter again.
+    ///
+    /// # Errors
+    ///
+    /// The operation fails with [`OperationError::Missing`] if a group has lost all of its
+    /// replicas, and with [`OperationError::Invalid`] if the cluster doesn't know `node`.
     pub fn readmit_node(&self, node: NodeId) -> Operation {
         Operation::new(self, Goal::Readmit(node))
     }
@@ -42,11 +47,15 @@ impl GroupHost {
     /// If the drained node is running, wait until [`list`](Self::list) on that node is empty. You
     /// can then stop the node and delete its data directory.
     ///
-    /// You can also drain a node that is down, but a group that exists only on that node stays
-    /// there. If the node might have such a group, the drain first waits for the node for up to the
-    /// [operation timeout](crate::Builder::operation_timeout). When the node starts again, it
-    /// deletes the replicas that have moved. If it still has other replicas, it rejoins the
-    /// cluster, and you need to drain it again.
+    /// You can also drain a node that is down. When the node starts again, it deletes the replicas
+    /// that have moved.
+    ///
+    /// # Errors
+    ///
+    /// If the node is down and might have the only replica of a group, the drain waits for the node
+    /// for up to the [operation timeout](crate::Builder::operation_timeout), and then fails with
+    /// [`OperationError::Missing`]. It fails with [`OperationError::NoPlace`] if `to` has no node
+    /// for a replica, and with [`OperationError::Invalid`] if the cluster doesn't know `node`.
     pub fn drain(&self, node: NodeId, to: impl IntoIterator<Item = impl Into<Node>>) -> Operation {
         Operation::new(self, Goal::Drain(node)).placing_on(to)
     }
@@ -59,7 +68,8 @@ impl GroupHost {
     /// replicas or zones that a group has. Replicas on nodes that you don't list stay where they
     /// are.
     ///
-    /// If nodes restart during the operation, the leaders may end up unevenly distributed.
+    /// Any election can move a leader again, so the operation makes only a limited number of
+    /// leadership transfers. Use [`balance_leaders`](Self::balance_leaders) to keep leaders spread.
     pub fn rebalance(&self, nodes: impl IntoIterator<Item = impl Into<Node>>) -> Operation {
         Operation::new(self, Goal::Rebalance).placing_on(nodes)
     }
@@ -121,10 +131,6 @@ impl GroupHost {
     /// `recover` also finishes an interrupted [restore](Self::restore_group), and it discards
     /// outdated replicas on nodes that were down during an earlier restore or recovery.
     ///
-    /// A group that has lost all of its replicas can't be recovered, and doesn't make the operation
-    /// fail. `recover` logs a warning for each such group that the catalog knows, and lists them in
-    /// [`Progress::missing`](crate::Progress::missing).
-    ///
     /// The nodes must have been started with [`Builder::start_groups`] or
     /// [`Builder::replicate_groups`].
     ///
@@ -137,7 +143,7 @@ impl GroupHost {
     /// If the new group is lost entirely, the recovered group keeps the keys. Don't restore the
     /// lost group under its old ID, because both groups would then own those keys. Do this instead:
     ///
-    /// 1. Call `recover`.
+    /// 1. Call `recover`, which reports the lost group as [missing](OperationError::Missing).
     /// 2. Call [`delete_group`](Self::delete_group) for the lost group.
     /// 3. [Split](Self::split) the recovered group at the same position, using a new ID.
     /// 4. Restore the lost group's backup under the new ID.
@@ -151,9 +157,12 @@ impl GroupHost {
     ///
     /// # Errors
     ///
-    /// The operation fails with [`OperationError::Conflict`] if it can't tell which version of a
-    /// group is the latest. It leaves those groups unchanged and recovers all others. See
-    /// [Conflicts](Operation#conflicts).
+    /// The operation recovers all the groups that it can, and then fails if any are left:
+    ///
+    /// * [`OperationError::Conflict`] lists the groups for which it can't tell which version is the
+    ///   latest. See [Conflicts](Operation#conflicts).
+    /// * [`OperationError::Missing`] lists the groups that have lost all of their replicas.
+    /// * [`OperationError::NotRunning`] lists the groups that have too many stopped replicas.
     ///
     /// [`Builder::start_groups`]: crate::Builder::start_groups
     /// [`Builder::replicate_groups`]: crate::Builder::replicate_groups
@@ -238,7 +247,8 @@ impl GroupHost {
     /// the data for 30 hours.
     ///
     /// The operation waits only if a majority of the group's members are unreachable. Members that
-    /// are down delete their replicas when they come back.
+    /// are down delete their replicas when they come back. You can also delete a group that has
+    /// lost all of its replicas, in which case the operation waits for every node.
     ///
     /// You can't create another group with the same ID, but you can bring the group back with
     /// [`restore_group`](Self::restore_group).

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use raft_core::{GroupId, NodeId};
-use raft_planner::{Goal, Round, Survey};
+use raft_planner::{Failure, Goal, Round, Survey};
 use tokio::time::Instant;
 
 /// A progress report from a running [`Operation`](crate::Operation). Its `Display` output is a
@@ -23,9 +23,8 @@ pub struct Progress {
     pub silent: Vec<NodeId>,
     /// The groups that the operation is waiting for, each with the reason.
     pub waiting: Vec<(GroupId, String)>,
-    /// The groups that the [catalog](crate::Operation#the-catalog) knows, but of which no reachable
-    /// node has any data. Only the last report of [`recover`](crate::GroupHost::recover) lists
-    /// them.
+    /// In the last report, the groups that the operation
+    /// [couldn't find](crate::OperationError::Missing).
     pub missing: Vec<GroupId>,
 }
 
@@ -75,12 +74,15 @@ impl Reporter {
         survey: &Survey,
         round: &Round,
         failed: Vec<(GroupId, String)>,
-        missing: Vec<GroupId>,
     ) {
         // The summary shows only the first reason, and a failure says more than a wait.
         let mut waiting = failed;
         waiting.extend(round.waiting().map(|(group, reason)| (group, reason.to_owned())));
         let is_about_one_group = matches!(self.goal, Goal::Split(_) | Goal::Delete(_));
+        let missing = match &round.result {
+            Some(Err(Failure::Missing(groups))) => groups.clone(),
+            Some(_) | None => Vec::new(),
+        };
         let progress = Progress {
             groups: if is_about_one_group { 1 } else { survey.groups.len() },
             remaining: round.plan.len(),
@@ -89,35 +91,14 @@ impl Reporter {
             waiting,
             missing,
         };
-        for group in &progress.missing {
-            tracing::warn!(
-                %group,
-                "cannot recover the group: no reachable node has its data; if you still need it, \
-                 see the documentation of `GroupHost::recover` for how to restore it"
-            );
-        }
 
         let is_last = round.result.is_some();
         if is_last || Instant::now() >= self.next_log_at {
             tracing::info!(operation = name(&self.goal), "{progress}");
             self.next_log_at = Instant::now() + self.log_interval;
         }
-        if is_last && self.reported.is_none() {
-            self.warn_about_unknown_node(survey);
-        }
         if self.reported.as_ref() != Some(&progress) {
             (self.callback)(self.reported.insert(progress));
-        }
-    }
-
-    /// Warns if an operation that finished in its first round was about a node without groups. The
-    /// ID may be mistyped, but this isn't an error, because a finished drain may be retried.
-    fn warn_about_unknown_node(&self, survey: &Survey) {
-        if let Goal::Readmit(node) | Goal::UpdateAddress { node, .. } | Goal::Drain(node) =
-            self.goal
-            && !survey.members().contains(&node)
-        {
-            tracing::warn!(%node, "nothing was changed: the node is not in any reachable group");
         }
     }
 }

@@ -91,8 +91,7 @@ impl Run {
             let round = round.map_err(|failure| error(&self.host, failure))?;
             let random = usize::try_from(random_u64().unwrap_or_default()).unwrap_or_default();
             let failed = send_steps(&self.host, self.driver.take_steps(&round, random)).await;
-            let missing = Vec::from_iter(self.driver.missing_groups(&survey, &round));
-            self.reporter.report(&survey, &round, failed, missing);
+            self.reporter.report(&survey, &round, failed);
 
             if let Some(result) = round.result.clone() {
                 self.share_final_facts(&survey, &round).await;
@@ -191,6 +190,8 @@ fn error(host: &GroupHost, failure: Failure) -> OperationError {
         }
         Failure::Conflict(groups) => OperationError::Conflict(groups),
         Failure::NoPlace(groups) => OperationError::NoPlace(groups),
+        Failure::Missing(groups) => OperationError::Missing(groups),
+        Failure::NotRunning(groups) => OperationError::NotRunning(groups),
         Failure::Local(reason) => OperationError::Failed { node: host.id(), reason },
     }
 }

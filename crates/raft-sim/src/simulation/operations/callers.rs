@@ -48,10 +48,8 @@ enum Call {
 /// How far a call has come after one turn.
 pub(super) enum Status {
     Running,
-    /// The call has ended, and has left these groups for the operator to deal with.
-    Ended {
-        unresolved: Vec<GroupId>,
-    },
+    /// The call has ended, with its result unless it's a removal or the caller has given up.
+    Ended(Option<Result<(), Failure>>),
 }
 
 struct Operation {
@@ -85,9 +83,9 @@ struct Responses {
 }
 
 impl Caller {
-    /// Returns a caller that runs `recover` on `node`, waits for all nodes, and never gives up.
-    pub(super) fn final_recovery(node: NodeId) -> Self {
-        let operation = Operation::new(Goal::Recover, Options::new(node));
+    /// Returns a caller that runs an operation on `node`, waits for all nodes, and never gives up.
+    pub(super) fn patient(node: NodeId, goal: Goal) -> Self {
+        let operation = Operation::new(goal, Options::new(node));
         Self { node, call: Call::Operation(Box::new(operation)) }
     }
 
@@ -98,10 +96,6 @@ impl Caller {
             Call::Remove(_) => None,
         }
     }
-}
-
-impl Status {
-    const ENDED: Self = Self::Ended { unresolved: Vec::new() };
 }
 
 impl Operation {
@@ -189,7 +183,7 @@ impl World {
             Call::Operation(operation) => self.advance_operation(operation),
             Call::Remove(id) => {
                 let has_ended = self.remove(caller.node, *id)?;
-                Ok(if has_ended { Status::ENDED } else { Status::Running })
+                Ok(if has_ended { Status::Ended(None) } else { Status::Running })
             }
         }
     }
@@ -263,17 +257,23 @@ impl World {
             }
             Err(failure) => Err(failure),
         };
-        let Ok(round) = round else { return Ok(Status::ENDED) };
+        let round = match round {
+            Ok(round) => round,
+            Err(failure) => return Ok(Status::Ended(Some(Err(failure)))),
+        };
         if let Some(round) = round {
             self.check_survivors(operation.driver.options(), &round.plan, survey)?;
+            if round.result == Some(Ok(())) {
+                self.check_promise(operation.driver.goal(), survey)?;
+            }
             if round.result.is_some() {
-                return Ok(Status::Ended { unresolved: round.plan.into_keys().collect() });
+                return Ok(Status::Ended(round.result));
             }
             operation.steps = operation.driver.take_steps(&round, 0);
             operation.plan = round.plan;
         }
         let gives_up = operation.rounds_max == Some(operation.rounds);
-        Ok(if gives_up { Status::ENDED } else { Status::Running })
+        Ok(if gives_up { Status::Ended(None) } else { Status::Running })
     }
 
     /// Checks a backup. Returns a round if the backup is rejected, and otherwise starts the write.
@@ -330,12 +330,30 @@ impl World {
                 self.condemned.insert(*lineage);
             }
         }
+        self.deleted.insert(group);
         let disk = self.nodes[&caller].disk;
         for lineage in survey.histories(group) {
             self.condemned.insert(lineage);
             self.ended.insert(lineage, disk);
         }
         self.record(caller, facts)
+    }
+
+    /// Checks an operation that has succeeded. After a recovery, and after the drain of a silent
+    /// node, every group that the caller has heard of must have been found or deleted.
+    fn check_promise(&self, goal: &Goal, survey: &Survey) -> Result<(), String> {
+        let covers_all_groups =
+            *goal == Goal::Recover || matches!(goal, Goal::Drain(node) if !survey.answers(*node));
+        if !covers_all_groups {
+            return Ok(());
+        }
+        for id in (1..=self.count).map(GroupId::new) {
+            let is_found = survey.groups.contains_key(&id) || survey.source_of(id).is_some();
+            if survey.catalog.has_group(id) && !is_found && !self.deleted.contains(&id) {
+                return Err(format!("{goal:?} succeeds, although group {id} is gone"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that a recovery passes over a replica only if the operator declared its node lost.

@@ -316,6 +316,7 @@ impl World {
         }
         let history = own.history().expect("each replica has a history");
         self.condemned.insert(history);
+        self.deleted.insert(id);
         self.ended.insert(history, self.nodes[&node].disk);
         let end = last_member_leaves(id, &own.membership, own.last, &self.nodes[&node].catalog);
         self.record(node, end)?;
