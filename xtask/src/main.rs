@@ -12,7 +12,7 @@
 //! * `package` builds the Debian package, and `crates` the packages of the libraries.
 //! * `runbooks` runs the server manual on the Debian package.
 //! * `systems` compiles for arm64, Windows and macOS, and runs tests under emulators.
-//! * `api` compares the public API of the libraries with the released ones.
+//! * `api` compares the public API of the libraries with the newest release.
 //! * `ci` runs what CI runs, with the time each step took.
 //! * `release-check` runs the checklist of a release in the same way.
 //!
@@ -61,13 +61,13 @@ usage: cargo xtask COMMAND
   model KIND         one of these: scopes, mistakes, or traces [--seeds N --start N --events N]
   torture [FLAG...]  real processes under all faults, judged by etcd's model; needs Go; see --help
   torture --brief    the same as CI runs it
-  upgrade            upgrade a cluster from each released version under load
+  upgrade [VERSION]  upgrade a cluster under load from each release, or from this one
   disks [TEXT...]    wipe or set back the disks of real members: all cases, or those with a TEXT
   picture            take the picture of the console for the README, with chromium
   package            build the Debian package of raftd and raftctl
   runbooks [FLAG...] run the commands of the server manual on that package, as root
   systems [NAME...]  compile and test for arm64, windows and macos, or for these
-  api                compare the public API of the libraries with each released version
+  api                compare the public API of the libraries with the newest release
   crates [URL]       package the committed libraries for a crate registry; URL: their repository
   crates --brief     the same as CI runs it: the packages are only checked";
 
@@ -84,7 +84,10 @@ fn main() -> ExitCode {
         ["torture", arguments @ ..] => {
             done("torture", torture::run(&root(), arguments).map(|()| ExitCode::SUCCESS))
         }
-        ["upgrade"] => done("upgrade", upgrade::run(&root()).map(|()| ExitCode::SUCCESS)),
+        ["upgrade", version @ ..] if version.len() < 2 => done(
+            "upgrade",
+            upgrade::run(&root(), version.first().copied()).map(|()| ExitCode::SUCCESS),
+        ),
         ["disks", texts @ ..] => {
             done("disks", disks::run(&root(), texts).map(|()| ExitCode::SUCCESS))
         }

@@ -15,7 +15,7 @@ use std::process::Command;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::sources::RELEASES;
+use crate::sources::NEWEST;
 use crate::{cargo, succeed};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -86,7 +86,7 @@ pub(crate) fn runbooks(root: &Path, arguments: &[&str]) -> Result<(), Box<dyn Er
     let previous = root.join("target/upgrade");
     let mut build = cargo();
     build.args(["build", "--locked", "--bin", "raftd", "--bin", "raftctl", "--target-dir"]);
-    succeed(build.arg(&previous).current_dir(RELEASES[RELEASES.len() - 1].sources(root)?))?;
+    succeed(build.arg(&previous).current_dir(NEWEST.sources(root)?))?;
     let mut program = Command::new(root.join("testing/runbooks/runbooks.py"));
     succeed(program.arg(run(root)?).arg("--previous").arg(previous.join("debug")).args(arguments))
 }

@@ -23,7 +23,18 @@ pub(crate) const RELEASES: [Release; 5] = [
     Release { version: "0.4.0", commit: "76a80619285f53ddb5ea33088ca696c734f71894" },
 ];
 
+/// The current release, whose programs and clusters must keep working.
+pub(crate) const NEWEST: Release = RELEASES[RELEASES.len() - 1];
+
 impl Release {
+    /// Finds a release by its version, such as `0.4.0`.
+    pub(crate) fn named(version: &str) -> Result<Self, String> {
+        RELEASES.into_iter().find(|release| release.version == version).ok_or_else(|| {
+            let known = RELEASES.map(|release| release.version).join(", ");
+            format!("{version} is not a release; choose one of {known}")
+        })
+    }
+
     /// The sources of this version, extracted once.
     pub(crate) fn sources(self, root: &Path) -> Result<PathBuf, Box<dyn Error>> {
         let folder = root.join("target/released").join(self.commit);
@@ -67,8 +78,16 @@ mod tests {
     #[test]
     fn the_tests_have_the_data_of_every_release() {
         for Release { version, .. } in RELEASES {
-            let data = crate::root().join(format!("testing/e2e/data/released-{version}"));
-            assert!(data.is_dir(), "{} is missing", data.display());
+            for name in ["server", "library"] {
+                let path = format!("testing/e2e/data/{version}/{name}.tar.xz");
+                assert!(crate::root().join(&path).is_file(), "{path} is missing");
+            }
         }
+    }
+
+    #[test]
+    fn an_unknown_version_is_refused_with_the_known_ones() {
+        assert_eq!(Release::named("0.1.1").map(|release| release.version), Ok("0.1.1"));
+        assert!(Release::named("0.4").is_err_and(|error| error.contains("0.3.0, 0.4.0")));
     }
 }

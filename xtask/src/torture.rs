@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::mutants::SourceCopy;
-use crate::sources::{RELEASES, Release};
+use crate::sources::{NEWEST, RELEASES, Release};
 use crate::{cargo, succeed};
 
 /// The arguments with which CI runs the command. Without a release, it builds no second version.
@@ -19,10 +19,8 @@ const BRIEF: [&str; 4] =
 
 /// The workloads that run a release, each with the name of its program. `released` has to fail,
 /// so it keeps version 0.1.1, whose bugs it finds.
-const RELEASED: [(&str, Release, &str); 2] = [
-    ("two-versions", RELEASES[RELEASES.len() - 1], "raftd-released"),
-    ("released", RELEASES[1], "raftd-flawed"),
-];
+const RELEASED: [(&str, Release, &str); 2] =
+    [("two-versions", NEWEST, "raftd-released"), ("released", RELEASES[1], "raftd-flawed")];
 
 /// The Go programs that are checked along with the judge, because no other step of CI needs Go.
 const GO_PROGRAMS: [&str; 2] = ["testing/judge", "bench/slow-members"];

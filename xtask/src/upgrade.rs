@@ -11,8 +11,12 @@ use std::process::Command;
 use crate::sources::{RELEASES, Release};
 use crate::{cargo, succeed};
 
-/// Builds all versions, and upgrades a cluster of each released one.
-pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
+/// Builds the programs, and upgrades a cluster from the release `only`, or from each release.
+pub(crate) fn run(root: &Path, only: Option<&str>) -> Result<(), Box<dyn Error>> {
+    let releases = match only {
+        Some(version) => vec![Release::named(version)?],
+        None => RELEASES.to_vec(),
+    };
     let target = root.join("target");
     let new = target.join("debug/raftd");
     // The test mostly waits for timeouts, so debug builds are enough. With a test among the
@@ -21,13 +25,13 @@ pub(crate) fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     build.args(["build", "--locked", "--workspace", "--test", "e2e", "--bin", "upgrade"]);
     build.args(["--bin", "raftd", "--bin", "upgrade-host", "--bin", "upgrade-hosts"]);
     succeed(build.arg("--target-dir").arg(&target).current_dir(root))?;
-    for release in RELEASES {
+    for &release in &releases {
         let old = released_raftd(root, release)?;
         println!("== upgrade from {}", release.version);
         succeed(Command::new(target.join("debug/upgrade")).arg(old).arg(&new))?;
     }
     // The hosts of version 0.1 have no operations.
-    for release in RELEASES.into_iter().filter(|it| !it.version.starts_with("0.1.")) {
+    for release in releases.into_iter().filter(|it| !it.version.starts_with("0.1.")) {
         let hosts = [released_host(root, release)?, target.join("debug/upgrade-host")];
         println!("== upgrade of hosts from {}", release.version);
         succeed(Command::new(target.join("debug/upgrade-hosts")).args(hosts))?;
