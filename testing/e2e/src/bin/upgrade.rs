@@ -6,8 +6,9 @@
 //!
 //! Started by `cargo xtask upgrade`, which builds both programs. Members of both versions lead in
 //! turn and lose their disks, and an upgrade that is half finished goes back. A second cluster goes
-//! back as `docs/server/upgrade.md` says; others write backups and compact while their versions
-//! are mixed. At each stage all members must hold the same data; otherwise the program panics.
+//! back as `docs/server/upgrade.md` says; others write backups, compact, and use TLS while their
+//! versions are mixed. At each stage all members must hold the same data; otherwise the program
+//! panics.
 
 #![expect(clippy::print_stdout, reason = "a program that reports")]
 
@@ -17,6 +18,8 @@ mod backups;
 mod compactions;
 #[path = "upgrade/incremental.rs"]
 mod incremental;
+#[path = "upgrade/secured.rs"]
+mod secured;
 
 use std::path::Path;
 use std::process::Command;
@@ -42,6 +45,9 @@ async fn main() -> Result<(), Status> {
     let programs: Vec<String> = std::env::args().skip(1).collect();
     let [old, new] = &programs[..] else { panic!("OLD_RAFTD NEW_RAFTD are needed") };
     let [old, new] = [old, new].map(Path::new);
+    if !["0.1.", "0.2.", "0.3."].into_iter().any(|early| is_version(old, early)) {
+        secured::run(old, new).await?;
+    }
     upgrade(old, new).await?;
     if is_0_1(old) {
         go_back_to_0_1(old, new).await?;
