@@ -55,7 +55,8 @@ impl Series<'_> {
     pub(super) async fn restored(&self, option: Option<String>, flags: Vec<String>) -> Cluster {
         let key = self.0.join("test-key.txt");
         let identity = key.exists().then(|| format!("--identity={}", key.display()));
-        restored(&self.location(), &Vec::from_iter(option.into_iter().chain(identity)), flags).await
+        let options: Vec<_> = option.into_iter().chain(identity).collect();
+        restored(&self.location(), &options, flags).await
     }
 
     pub(super) async fn assert_is_listed_up_to(&self, revision: i64) {
