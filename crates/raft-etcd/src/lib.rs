@@ -69,7 +69,7 @@ mod write;
 
 pub use self::history::{Gaps, History};
 pub use self::log::{Log, LogEntry, LogError};
-pub use self::member::{MemberError, StoppedMember};
+pub use self::member::{MemberError, Outdated, StoppedMember, check_against_log};
 pub use self::read::{Bucket, Database, DatabaseError, Entries};
 pub use self::request::{Checkpoint, LeaseCheckpoints, Request, RequestHeader};
 pub use self::restored::{InitialMember, RestoredMember};

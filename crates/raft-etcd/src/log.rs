@@ -8,7 +8,8 @@
 //!
 //! * The last record of the last file may be cut off by a crash; it is left out. Other damage is an
 //!   error.
-//! * An entry replaces an earlier one with its index, and removes those behind it.
+//! * An entry replaces an earlier one with its index, and removes those behind it. So does a
+//!   snapshot from the leader, if it has another term than the entry at its index.
 
 use std::fs;
 use std::io;
@@ -39,6 +40,8 @@ pub(crate) struct LogState {
     pub(crate) term: u64,
     /// The checksum of all records so far.
     pub(crate) checksum: Option<Checksum>,
+    /// The term of the entry right before those that are kept, if the log has that entry.
+    pub(crate) base_term: Option<u64>,
 }
 
 /// An entry in etcd's Raft log.
@@ -189,17 +192,17 @@ impl Log {
             let head = u64::from_le_bytes(*head);
             let (len, padding) = (head & LENGTH, if head >> 63 == 0 { 0 } else { head >> 56 & 7 });
             if len == 0 {
-                break;
+                return check_end(bytes, at);
             }
             let start = at + FRAME_BYTES;
             let end = usize::try_from(len).ok().and_then(|len| start.checked_add(len));
             let Some(end) = end.filter(|end| *end <= bytes.len()) else {
                 let what = format!("a record of {len} bytes, which is longer than the file");
-                return if is_last { Ok(()) } else { Err((at, what)) };
+                return if is_last { check_end(bytes, at) } else { Err((at, what)) };
             };
             if let Err(what) = self.take(bytes.slice(start..end), after, state) {
                 return if is_last && is_torn(bytes, start, end) {
-                    Ok(())
+                    check_end(bytes, at)
                 } else {
                     Err((at, what))
                 };
@@ -223,12 +226,13 @@ impl Log {
         match kind {
             KIND_ENTRY => {
                 let entry = LogEntry::decode(data).map_err(text)?;
-                let kept = self.entries.partition_point(|kept| kept.index < entry.index);
-                self.entries.truncate(kept);
+                self.remove_from(entry.index);
                 if entry.index > after {
                     // A copy, because the entry shares its memory with the whole file.
                     let data = Bytes::copy_from_slice(&entry.data);
                     self.entries.push(LogEntry { data, ..entry });
+                } else {
+                    state.base_term = (entry.index == after).then_some(entry.term);
                 }
             }
             KIND_OWNER => {
@@ -242,12 +246,43 @@ impl Log {
             KIND_SNAPSHOT => {
                 let SnapshotMark { index, term } = SnapshotMark::decode(data).map_err(text)?;
                 self.snapshots.push((term, index));
+                let logged = if index == after {
+                    state.base_term.replace(term)
+                } else {
+                    self.entries.iter().rfind(|entry| entry.index == index).map(|entry| entry.term)
+                };
+                if logged.is_some_and(|logged| logged != term) {
+                    self.remove_from(index);
+                }
             }
             _ => {}
         }
         state.checksum = Some(reached);
         Ok(())
     }
+
+    fn remove_from(&mut self, index: u64) {
+        self.entries.truncate(self.entries.partition_point(|entry| entry.index < index));
+    }
+}
+
+/// Checks that the log really ends at the missing or incomplete record at `at`. Damage in the
+/// middle of a file can look the same, but then the records after it may have been acknowledged.
+fn check_end(bytes: &Bytes, at: usize) -> Result<(), (usize, String)> {
+    let (heads, _) = bytes[at..].as_chunks::<FRAME_BYTES>();
+    let is_record = |(number, head): (usize, &[u8; FRAME_BYTES])| {
+        let start = at + (number + 1) * FRAME_BYTES;
+        let len = usize::try_from(u64::from_le_bytes(*head) & LENGTH).unwrap_or(usize::MAX);
+        (1..=bytes.len() - start).contains(&len)
+            && Record::decode(bytes.slice(start..start + len)).is_ok_and(|record| {
+                matches!(record.kind, KIND_ENTRY | KIND_STATE) && !record.data.is_empty()
+            })
+    };
+    if heads.iter().enumerate().skip(1).any(is_record) {
+        let what = "a record is unreadable, and later ones follow; use another member's directory";
+        return Err((at, what.to_owned()));
+    }
+    Ok(())
 }
 
 /// The files of a log, in order.
@@ -290,3 +325,67 @@ const KIND_ENTRY: i64 = 2;
 const KIND_STATE: i64 = 3;
 const KIND_CHECKSUM: i64 = 4;
 const KIND_SNAPSHOT: i64 = 5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(term: u64, index: u64) -> (i64, Vec<u8>) {
+        let entry = LogEntry { kind: 0, term, index, data: vec![7; 2 * SECTOR_BYTES].into() };
+        (KIND_ENTRY, entry.encode_to_vec())
+    }
+
+    fn snapshot(term: u64, index: u64) -> (i64, Vec<u8>) {
+        (KIND_SNAPSHOT, SnapshotMark { index, term }.encode_to_vec())
+    }
+
+    fn file(records: &[(i64, Vec<u8>)]) -> Vec<u8> {
+        let (mut file, mut checksum) = (Vec::new(), Checksum::new(0));
+        for (kind, data) in [(KIND_CHECKSUM, Vec::new())].iter().chain(records) {
+            checksum = checksum.extend(data);
+            let record =
+                Record { kind: *kind, checksum: checksum.get(), data: data.clone().into() };
+            let len = record.encoded_len() as u64;
+            file.extend((len | (0x80 | (len.wrapping_neg() % 8)) << 56).to_le_bytes());
+            file.extend(record.encode_to_vec());
+            file.resize(file.len().next_multiple_of(FRAME_BYTES), 0);
+        }
+        file
+    }
+
+    /// The term and index of each entry after `after`.
+    fn read(file: Vec<u8>, after: u64) -> Result<Vec<(u64, u64)>, (usize, String)> {
+        let log = Log::parse(&file.into(), after)?;
+        Ok(log.entries.iter().map(|entry| (entry.term, entry.index)).collect())
+    }
+
+    #[test]
+    fn entries_that_a_later_leader_has_replaced_are_left_out() {
+        let after = |last| file(&[entry(2, 1), entry(2, 2), entry(2, 3), last]);
+        assert_eq!(read(after(entry(3, 2)), 0), Ok(vec![(2, 1), (3, 2)]));
+        assert_eq!(read(after(entry(3, 2)), 2), Ok(vec![]));
+        assert_eq!(read(after(snapshot(3, 2)), 0), Ok(vec![(2, 1)]));
+        assert_eq!(read(after(snapshot(3, 2)), 2), Ok(vec![]));
+        assert_eq!(read(after(snapshot(2, 2)), 2), Ok(vec![(2, 3)]), "the member's own snapshot");
+    }
+
+    #[test]
+    fn only_the_last_record_may_be_incomplete() {
+        let records = [entry(2, 1), entry(2, 2), entry(2, 3)];
+        let damages: [fn(&mut [u8]); 3] = [
+            |record| record[..FRAME_BYTES].fill(0),
+            |record| record[5] = 1,
+            |record| record[FRAME_BYTES..].fill(0),
+        ];
+        for damage in damages {
+            let read_with_damage_in = |number: usize| {
+                let mut bytes = file(&records);
+                damage(&mut bytes[file(&records[..number]).len()..file(&records[..=number]).len()]);
+                bytes.extend([0; SECTOR_BYTES]);
+                read(bytes, 0)
+            };
+            assert_eq!(read_with_damage_in(2), Ok(vec![(2, 1), (2, 2)]));
+            assert!(read_with_damage_in(1).unwrap_err().1.contains("later ones follow"));
+        }
+    }
+}

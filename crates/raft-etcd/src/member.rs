@@ -2,9 +2,9 @@
 //!
 //! etcd writes its database some time after the log, so the newest changes are only in the log.
 //!
-//! * A single member has committed all entries of its log. A member of a larger cluster knows that
-//!   only of some; the others may have been replaced by other entries. They are left out and
-//!   counted.
+//! * The whole log counts. etcd saves its commit index only with a later write, so an entry after
+//!   that index may have been acknowledged. If it wasn't, its client never learned the outcome, and
+//!   has to expect that it took effect.
 //! * After a member received its store from the leader, the database may still have to be replaced
 //!   by the received file, `INDEX.snap.db`.
 //! * The directory must not be in use: etcd holds a lock on the database.
@@ -20,6 +20,7 @@ use raft_core::Checksum;
 
 use crate::log::{Log, LogEntry, LogError};
 use crate::read::{Database, DatabaseError};
+use crate::request::Request;
 use crate::schema::{Contents, release};
 
 /// The data of an etcd member that isn't running.
@@ -33,11 +34,42 @@ pub struct StoppedMember {
     pub database: Database<File>,
     /// Everything in the database other than the keys.
     pub contents: Contents,
-    /// The committed entries that haven't been applied to the database yet.
+    /// The entries that haven't been applied to the database yet.
     pub entries: Vec<LogEntry>,
-    /// The number of later entries that were left out because the member didn't know whether they
-    /// were committed.
-    pub uncertain: usize,
+    /// The term and index of the last entry. Of several members, the one with the greatest pair has
+    /// every write that any of them has acknowledged.
+    pub last: (u64, u64),
+    /// Whether the cluster has other voters, which can acknowledge writes without this member.
+    pub has_other_voters: bool,
+    /// The evidence that newer writes exist elsewhere, if the directory has any.
+    pub outdated: Option<Outdated>,
+}
+
+/// Why an etcd member's files may lack writes that other files have.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Outdated {
+    /// The member is a learner, or was removed, so no write has waited for it.
+    #[error("this etcd member is a learner or was removed; use a voter's directory")]
+    NotVoter,
+    /// The log ends before an entry that the member knew of.
+    #[error(
+        "etcd's log ends at entry {last}, but its cluster had reached entry {reached}; check \
+         --from-etcd-wal-dir, or use another member's directory"
+    )]
+    ShortLog {
+        /// The index of the log's last entry.
+        last: u64,
+        /// The highest index that the member's files mention.
+        reached: u64,
+    },
+    /// Only a database was given, and the log next to it may have newer writes.
+    #[error(
+        "etcd's log in {} may have writes that this database lacks; restore the whole directory \
+         with raftd restore --from-etcd-data-dir",
+        .0.display()
+    )]
+    BehindLog(PathBuf),
 }
 
 /// An error from reading an etcd member's data directory.
@@ -100,21 +132,22 @@ impl StoppedMember {
         let is_committed =
             |mark: &(u64, u64)| marks.snapshots.contains(mark) && mark.1 <= marks.commit;
         let raft_snapshot = newest_snapshot(&snap, is_committed)?;
-        let RaftSnapshot { index, mut voters } = raft_snapshot.unwrap_or_default();
+        let RaftSnapshot { term, index, mut voters } = raft_snapshot.unwrap_or_default();
         if index > contents.consistent_index {
             (database, contents) = open_database(&snap.join(format!("{index:016x}.snap.db")))?;
         }
         let applied = contents.consistent_index;
-        let Log { mut entries, commit, .. } = Log::read(wal_dir, index.min(applied))?;
-        let certain = commit.max(applied);
+        let (Log { mut entries, commit, snapshots }, state) =
+            Log::read_with_state(wal_dir, index.min(applied))?;
         for entry in entries.iter().filter(|entry| entry.index > index) {
             follow(&mut voters, entry);
         }
+        let last = entries.last().map_or((term, index), |entry| (entry.term, entry.index));
         entries.retain(|entry| entry.index > applied);
-        let is_single = voters.len() <= 1;
-        let known = entries.iter().filter(|entry| is_single || entry.index <= certain).count();
-        let uncertain = entries.split_off(known).len();
-        Ok(Self { database, contents, entries, uncertain })
+        let reached = snapshots.iter().map(|(_, index)| *index).fold(commit.max(applied), u64::max);
+        let outdated = outdated(voters.contains(&state.member), last.1, reached);
+        let has_other_voters = voters.iter().any(|voter| *voter != state.member);
+        Ok(Self { database, contents, entries, last, has_other_voters, outdated })
     }
 
     /// Returns the newest etcd version that the database or the log mentions, such as `[3, 7]`.
@@ -127,6 +160,41 @@ impl StoppedMember {
         let logged = self.entries.iter().filter_map(LogEntry::cluster_version);
         logged.map(|version| release(&version)).fold(stored, Ord::max)
     }
+}
+
+fn outdated(is_voter: bool, last: u64, reached: u64) -> Option<Outdated> {
+    if last < reached {
+        return Some(Outdated::ShortLog { last, reached });
+    }
+    (!is_voter).then_some(Outdated::NotVoter)
+}
+
+/// Checks a database that's still in a member's `snap` directory against the log next to it.
+/// Returns `None` if there's no such log, or if the log has no newer writes.
+///
+/// # Errors
+///
+/// Fails if etcd is still using the database, or if the database can't be read.
+pub fn check_against_log(database: &Path) -> Result<Option<Outdated>, MemberError> {
+    let (_, contents) = open_database(database)?;
+    let path = database.canonicalize().unwrap_or_else(|_| database.into());
+    let snap = path.parent().filter(|parent| parent.ends_with("snap"));
+    let Some(wal_dir) = snap.map(|snap| snap.with_file_name("wal")) else { return Ok(None) };
+    let applied = contents.consistent_index;
+    let is_complete = match Log::read(&wal_dir, applied) {
+        Ok(Log { entries, snapshots, .. }) => {
+            !entries.iter().any(may_write) && snapshots.iter().all(|(_, index)| *index <= applied)
+        }
+        Err(LogError::Io { error, .. }) => error.kind() == io::ErrorKind::NotFound,
+        Err(LogError::Damaged { .. } | LogError::Missing { .. }) => false,
+    };
+    Ok((!is_complete).then_some(Outdated::BehindLog(wal_dir)))
+}
+
+fn may_write(entry: &LogEntry) -> bool {
+    let is_write = |request| Request { header: None, ..request } != Request::default();
+    entry.kind != MEMBERSHIP
+        && Request::decode_entry(&entry.data).map_or(true, |request| request.is_some_and(is_write))
 }
 
 pub(crate) fn open_database(path: &Path) -> Result<(Database<File>, Contents), MemberError> {
@@ -148,6 +216,7 @@ pub(crate) fn open_database(path: &Path) -> Result<(Database<File>, Contents), M
 /// A raft snapshot of etcd: the members at an index. It has no keys.
 #[derive(Debug, Default)]
 struct RaftSnapshot {
+    term: u64,
     index: u64,
     voters: BTreeSet<u64>,
 }
@@ -170,7 +239,7 @@ fn newest_snapshot(
         let is_newer = newest.as_ref().is_none_or(|newest| found.index > newest.index);
         if is_newer && is_committed(&(found.term, found.index)) {
             let voters = found.members.unwrap_or_default().voters.into_iter().collect();
-            newest = Some(RaftSnapshot { index: found.index, voters });
+            newest = Some(RaftSnapshot { term: found.term, index: found.index, voters });
         }
     }
     Ok(newest)

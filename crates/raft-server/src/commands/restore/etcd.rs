@@ -11,8 +11,8 @@ use std::thread;
 use raft_api::etcdserverpb::AlarmType;
 use raft_api::{authpb, mvccpb};
 use raft_etcd::{
-    Contents, Database, DatabaseError, Gaps, LogError, MemberError, RecordKey, StoppedMember,
-    bucket, verify_hash,
+    Contents, Database, DatabaseError, Gaps, LogError, MemberError, Outdated, RecordKey,
+    StoppedMember, bucket, check_against_log, verify_hash,
 };
 use raft_kv::{
     AuthChange, AuthStore, Import, Imported, ImportedPut, KvStore, PasswordHash, Values,
@@ -69,7 +69,11 @@ pub(super) fn read_snapshot(
         }
         Err(error) => return Err(failed(error)),
     };
-    let (store, term, notes) = taken_over?;
+    let (store, term, mut notes) = taken_over?;
+    if hash.is_none() {
+        let outdated = check_against_log(path).map_err(RestoreError::Member)?;
+        notes.extend(accept(options, outdated)?);
+    }
     Ok(TakenOver { store, term, hash, notes })
 }
 
@@ -89,9 +93,10 @@ pub(super) fn read_member(
         opened => opened.map_err(RestoreError::Member)?,
     };
     let release = member.release();
-    let StoppedMember { mut database, contents, entries, uncertain } = member;
+    let StoppedMember { mut database, contents, entries, last, has_other_voters, outdated } =
+        member;
     let failed = |error| RestoreError::Etcd { file: directory.join("member/snap/db"), error };
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(accept(options, outdated)?);
     let store =
         take_over(options, (&mut database, &contents), values, &mut notes).map_err(failed)??;
     let mut replay = Replay::new(store, &contents.alarms, release);
@@ -102,11 +107,12 @@ pub(super) fn read_member(
             RestoreError::Etcd { file: wal_dir.clone(), error }
         })?;
     }
-    if uncertain > 0 {
+    // In term 1, the cluster hasn't had a leader yet.
+    if has_other_voters && last.0 > 1 {
         notes.push(format!(
-            "skipped the last {uncertain} log entries, which may not have been committed; to be \
-             sure that you get every acknowledged write, restore a file from 'etcdctl snapshot \
-             save'"
+            "this etcd member's log ends in term {} at index {}; if another member's log ends \
+             later, use that member's directory, which may have newer writes",
+            last.0, last.1
         ));
     }
     if contents.cluster_version.starts_with("3.5.") {
@@ -120,6 +126,17 @@ pub(super) fn read_member(
     note_empty_passwords(store.auth(), &mut notes);
     let term = Term::new(entries.last().map_or(contents.term, |entry| entry.term));
     Ok(TakenOver { store, term, hash: None, notes })
+}
+
+/// Refuses outdated files, unless the operator accepts the loss. Returns the note for that case.
+fn accept(
+    options: &RestoreOptions,
+    outdated: Option<Outdated>,
+) -> Result<Option<String>, RestoreError> {
+    match outdated {
+        Some(outdated) if !options.config.accept_data_loss => Err(RestoreError::Outdated(outdated)),
+        outdated => Ok(outdated.map(|outdated| format!("writes may be missing: {outdated}"))),
+    }
 }
 
 /// Makes a store of a database. The inner error is that of the files of values.

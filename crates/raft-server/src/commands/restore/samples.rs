@@ -10,6 +10,11 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::read::GzDecoder;
+use raft_api::etcdserverpb as pb;
+use raft_api::prost::Message as _;
+use raft_api::prost::encoding::{bytes, decode_varint, uint32, uint64};
+use raft_core::Checksum;
+use raft_etcd::{LogEntry, Request, RequestHeader, StoppedMember};
 use raft_kv::{KvStore, RangeRequest, RequestError};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -202,7 +207,7 @@ fn members_restored_from_one_directory_of_etcd_3_4_are_one_cluster() {
 fn the_release_of_a_member_is_found_in_its_log_as_well() {
     for (version, release) in [("3.5", [3, 5]), ("3.7", [3, 7])] {
         let sample = unpack(version);
-        let mut member = raft_etcd::StoppedMember::open(sample.path()).unwrap();
+        let mut member = StoppedMember::open(sample.path()).unwrap();
         assert_eq!(member.release(), release);
         member.contents = raft_etcd::Contents::default();
         member.entries =
@@ -225,6 +230,109 @@ fn the_log_of_etcd_is_read_from_its_own_directory() {
     assert_eq!(found, Ok(expected));
     let said = restore_from(&sample, "@/snapshot.db --from-etcd-wal-dir=@/log").unwrap_err();
     assert!(said.contains("needs --from-etcd-data-dir"), "{said}");
+}
+
+/// The last log file of a sample.
+fn log_of(sample: &TempDir) -> PathBuf {
+    crate::commands::data_dir::log_files(&sample.path().join("member/wal")).unwrap().pop().unwrap()
+}
+
+/// Returns the offsets of the records in a log file and of its end, and the last checksum.
+fn records_of(log: &[u8]) -> (Vec<usize>, Checksum) {
+    let (mut offsets, mut at, mut checksum) = (Vec::new(), 0, 0);
+    while let Some(head) = log.get(at..).and_then(<[u8]>::first_chunk) {
+        let len = u32::from_le_bytes(*head) as usize;
+        if len == 0 {
+            break;
+        }
+        offsets.push(at);
+        // The kind takes two bytes, and the tag of the checksum one.
+        checksum = decode_varint(&mut &log[at + 11..]).unwrap();
+        at += 8 + len.next_multiple_of(8);
+    }
+    offsets.push(at);
+    (offsets, Checksum::new(checksum.try_into().unwrap()))
+}
+
+/// Appends entries with these kinds and data to a sample's log, but no commit index.
+fn append_entries(sample: &TempDir, entries: Vec<(i32, Vec<u8>)>) {
+    let (term, last) = StoppedMember::open(sample.path()).unwrap().last;
+    let mut log = fs::read(log_of(sample)).unwrap();
+    let (offsets, mut checksum) = records_of(&log);
+    log.resize(*offsets.last().unwrap(), 0);
+    for (index, (kind, data)) in (last + 1..).zip(entries) {
+        let entry = LogEntry { kind, term, index, data: data.into() }.encode_to_vec();
+        checksum = checksum.extend(&entry);
+        let mut record = vec![8, 2];
+        uint32::encode(2, &checksum.get(), &mut record);
+        bytes::encode(3, &entry, &mut record);
+        log.extend((record.len() as u64).to_le_bytes());
+        log.extend(record);
+    }
+    fs::write(log_of(sample), log).unwrap();
+}
+
+/// An entry that adds (0) or removes (1) a voter.
+fn member_change(kind: u64, member: u64) -> (i32, Vec<u8>) {
+    let mut change = Vec::new();
+    uint64::encode(2, &kind, &mut change);
+    uint64::encode(3, &member, &mut change);
+    (1, change)
+}
+
+#[test]
+fn entries_after_the_saved_commit_index_are_applied_in_a_larger_cluster_too() {
+    let sample = unpack("3.6");
+    let options = options(&sample, "--from-etcd-data-dir=@").unwrap();
+    let auth_revision = read_member(&options, None).unwrap().store.auth().revision();
+    let header = Some(RequestHeader { username: "root".to_owned(), auth_revision });
+    let role_add = Some(pb::AuthRoleAddRequest { name: "late".to_owned() });
+    let request = Request { header, role_add, ..Request::default() };
+    append_entries(&sample, vec![member_change(0, 7), (0, request.encode_to_vec())]);
+    let TakenOver { store, notes, .. } = read_member(&options, None).unwrap();
+    assert!(store.auth().roles().any(|role| role == "late"));
+    assert!(notes.iter().any(|note| note.contains("log ends in term 3 at index")), "{notes:?}");
+}
+
+/// Checks that a restore is refused for this reason, unless the loss is accepted.
+fn needs_acceptance(sample: &TempDir, words: &str, reason: &str) {
+    let said = restore_from(sample, words).unwrap_err();
+    assert!(said.contains(reason) && !sample.path().join("restored").exists(), "{said}");
+    let notes = restore_from(sample, &format!("{words} --accept-data-loss")).unwrap().notes;
+    assert!(notes.iter().any(|note| note.contains(reason)), "{notes:?}");
+}
+
+#[test]
+fn the_directory_of_a_removed_member_is_refused() {
+    let sample = unpack("3.6");
+    let log = fs::read(log_of(&sample)).unwrap();
+    // The second record names the owner, in the first field of its data.
+    let mut owner = &log[records_of(&log).0[1] + 11..];
+    decode_varint(&mut owner).unwrap();
+    let own = decode_varint(&mut &owner[3..]).unwrap();
+    append_entries(&sample, vec![member_change(0, 7), member_change(1, own)]);
+    needs_acceptance(&sample, "--from-etcd-data-dir=@", "a learner or was removed");
+}
+
+#[test]
+fn a_log_that_is_older_than_its_database_is_refused() {
+    let sample = unpack("3.6");
+    let log = fs::read(log_of(&sample)).unwrap();
+    fs::write(log_of(&sample), &log[..records_of(&log).0[50]]).unwrap();
+    needs_acceptance(&sample, "--from-etcd-data-dir=@", "but its cluster had reached entry");
+}
+
+#[test]
+fn a_database_alone_is_refused_while_it_is_in_use_or_its_log_has_newer_writes() {
+    let (sample, words) = (unpack("3.6"), "@/member/snap/db --skip-hash-check");
+    needs_acceptance(&sample, words, "may have writes that this database lacks");
+    restore_from(&unpack("restored-3.7"), words).unwrap();
+
+    let in_use = File::open(sample.path().join("member/snap/db")).unwrap();
+    in_use.lock().unwrap();
+    for words in [words, "--from-etcd-data-dir=@"] {
+        assert!(restore_from(&sample, words).unwrap_err().contains("is in use by etcd"));
+    }
 }
 
 #[test]
@@ -303,6 +411,6 @@ fn a_directory_that_etcd_has_restored_is_converted_with_its_own_ids() {
         let snapshot = storage.restore(GroupId::ZERO).unwrap().snapshot.unwrap();
         assert_eq!(snapshot.membership.members()[&owner.peer.node].address, "10.0.0.2:2380");
         assert_eq!(snapshot.membership.voters().len(), 3);
-        assert!(sample.path().join("member").is_file(), "etcd's files are gone");
+        assert!(sample.path().join("member/snap").is_file(), "etcd's files are gone");
     }
 }
