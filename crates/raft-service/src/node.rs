@@ -1,8 +1,10 @@
 //! Starts a service's node with its ports and background tasks, and stops it again.
 
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 
+use raft_net::PortCheck;
 use raft_runtime::{FileStorage, Halted, Raft, StartError, TcpTransport};
 use tokio::net::TcpListener;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -74,10 +76,9 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
     /// # Errors
     ///
     /// Returns an error if a certificate or the data directory is unusable, or if a port can't be
-    /// opened.
+    /// opened. The certificates and the ports are checked before anything is written.
     pub async fn start(self, config: Config) -> Result<Running<H>, ServiceError> {
         config.check_files()?;
-        // These ports are opened first, so that a mistake shows before a large state is loaded.
         let monitoring = listen("listen_monitoring", config.listen_monitoring.as_deref()).await?;
 
         let (config, replicate, adjust) = (Arc::new(config), self.replicate, self.adjust_builder);
@@ -87,10 +88,11 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
         let mut plan = plan.map_err(ServiceError::io("cannot use backup_url"))?;
         let builder = plan.builder(config.raft.clone());
         let loading = spawn_blocking(move || {
+            check_ports(&own)?;
             let builder = builder
                 .storage(FileStorage::open(&own.data_dir).map_err(StartError::Storage)?)
                 .transport(TcpTransport::new(own.peers.clone()));
-            replicate(adjust(builder), &own.data_dir)
+            replicate(adjust(builder), &own.data_dir).map_err(ServiceError::Start)
         });
         let handle = loading.await.map_err(|error| ServiceError::Task(error.into()))??;
         let raft = (self.raft_of)(&handle).clone();
@@ -133,6 +135,24 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
     }
 }
 
+/// Checks the ports that are opened only after the node has loaded its data.
+fn check_ports(config: &Config) -> Result<(), ServiceError> {
+    let (mut ports, peers) = (PortCheck::default(), &config.peers);
+    ports
+        .add(std::slice::from_ref(&peers.listen), &peers.protection)
+        .map_err(StartError::Transport)?;
+    for setting in ["listen_clients", "listen_admin"] {
+        if let Some(address) = config.setting(setting) {
+            ports.add_address(address).map_err(cannot_listen(setting, address))?;
+        }
+    }
+    Ok(())
+}
+
+fn cannot_listen(setting: &str, address: &str) -> impl FnOnce(io::Error) -> ServiceError {
+    ServiceError::io(format!("cannot listen at {address} ({setting})"))
+}
+
 /// Opens the administration port, if the settings ask for one.
 fn serve_administrators(
     config: &Config,
@@ -157,8 +177,7 @@ fn serve_administrators(
 /// Opens the port that a setting names, if the setting has a value.
 async fn listen(setting: &str, address: Option<&str>) -> Result<Option<TcpListener>, ServiceError> {
     let Some(address) = address else { return Ok(None) };
-    let failed = ServiceError::io(format!("cannot listen at {address} ({setting})"));
-    TcpListener::bind(address).await.map(Some).map_err(failed)
+    TcpListener::bind(address).await.map(Some).map_err(cannot_listen(setting, address))
 }
 
 impl<H> Running<H> {

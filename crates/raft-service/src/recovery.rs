@@ -19,6 +19,7 @@ pub mod output;
 pub mod probes;
 pub mod survey;
 mod term;
+pub mod unused;
 
 use raft_runtime::{ClusterId, Identity, Membership, NodeId};
 use sha1::{Digest as _, Sha1};

@@ -316,6 +316,7 @@ impl Builder {
         let config = &self.settings.config;
         config.validate().map_err(StartError::Config)?;
         let transport = transport_or_default(self.transport.take(), config)?;
+        transport.check().map_err(StartError::Transport)?;
         let opened = open_storage(storage, config, self.snapshot_compression)?;
         transport.serve(Arc::clone(&opened.manager) as _);
         transport.set_application_version(self.settings.application_version);

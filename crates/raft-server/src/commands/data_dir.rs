@@ -1,13 +1,12 @@
-//! Checks the data directory before a member uses it: data of etcd, and permissions. Keeps etcd
-//! out of it.
+//! Checks the data directory before a member uses it: data of etcd, the log's place, and
+//! permissions.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{
-    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, symlink,
-};
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+use crate::commands::guard::GUARD;
 use crate::commands::recover::write::{AUDIT, FENCE};
 use crate::member::marker::{CAUGHT_UP, CORRUPT, FORCED, JOINED, VALUE_FILES};
 use crate::member::remembered::{self, NAME, TOKEN};
@@ -53,43 +52,6 @@ fn has_data_of_etcd(directory: &Path) -> bool {
     ["snap", "wal"].iter().any(|name| directory.join(GUARD).join(name).is_dir())
 }
 
-/// Puts a plain file where etcd needs a directory. Without it, etcd takes the data directory for an
-/// empty one, founds a cluster and serves an empty store. Version 0.1 of raftd ignores the file.
-pub(crate) fn keep_etcd_out(directory: &Path) -> io::Result<()> {
-    let mut path = directory.join(GUARD);
-    // A mount point or a directory with other files stays; etcd needs `snap` in it just as much.
-    if path.is_dir() && fs::remove_dir(&path).is_err() {
-        path.push("snap");
-    }
-    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
-        // The existence of the file stops etcd, so a disk that is too full for the text does no
-        // harm.
-        Ok(mut file) => _ = file.write_all(GUARD_TEXT.as_bytes()).and_then(|()| file.sync_all()),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
-        Err(error) => return Err(error),
-    }
-    File::open(path.parent().unwrap_or(directory))?.sync_all()
-}
-
-/// Keeps etcd out of a directory that has data already. A failure is only logged: on a full disk
-/// the member has to start, so that the operator can free space. The next start tries again.
-pub(crate) fn keep_etcd_out_or_warn(directory: &Path) {
-    if let Err(error) = keep_etcd_out(directory) {
-        tracing::warn!(
-            path = %directory.join(GUARD).display(),
-            %error,
-            "cannot create the marker file that keeps etcd from starting in this data directory; \
-             create an empty file at this path yourself"
-        );
-    }
-}
-
-/// The name of the directory in which etcd keeps all its data.
-pub(crate) const GUARD: &str = "member";
-
-const GUARD_TEXT: &str = "This is a data directory of raftd. This file keeps etcd from starting \
-                          here with an empty store.\n";
-
 /// Places the log of a member in another directory, for example on a faster disk: `wal` in the data
 /// directory becomes a link to it. So all commands find the log, also without the flag.
 pub(crate) fn link_log(directory: &Path, log: &Path) -> io::Result<()> {
@@ -107,6 +69,44 @@ pub(crate) fn link_log(directory: &Path, log: &Path) -> io::Result<()> {
     symlink(&target, &link)?;
     // The log syncs its own directory, but not the one above.
     target.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
+/// Where a data directory had its log before a start that may call [`link_log`].
+#[derive(Debug)]
+pub(crate) enum LogPlace {
+    Missing,
+    Inside,
+    Linked(PathBuf),
+}
+
+impl LogPlace {
+    pub(crate) fn of(directory: &Path) -> Self {
+        let log = directory.join("wal");
+        let unlinked = |_| if log.exists() { Self::Inside } else { Self::Missing };
+        fs::read_link(&log).map_or_else(unlinked, Self::Linked)
+    }
+
+    /// Takes back what [`link_log`] has done, unless the new log has changed since it was copied.
+    pub(crate) fn put_back(&self, directory: &Path) -> io::Result<()> {
+        let link = directory.join("wal");
+        let Ok(target) = fs::read_link(&link) else { return Ok(()) };
+        let old = match self {
+            Self::Missing => return fs::remove_file(link),
+            Self::Linked(previous) if *previous == target => return Ok(()),
+            Self::Linked(previous) => directory.join(previous),
+            Self::Inside => link.with_extension("old"),
+        };
+        let old_files = log_files(&old)?;
+        if !old_files.is_empty() && !are_copies(&old_files, &log_files(&link)?)? {
+            return Ok(());
+        }
+        fs::remove_file(&link)?;
+        match self {
+            Self::Linked(previous) => symlink(previous, link),
+            Self::Inside if old.exists() => fs::rename(old, link),
+            Self::Inside | Self::Missing => DirBuilder::new().mode(0o700).create(link),
+        }
+    }
 }
 
 /// The file in a separate log directory that names the data directory which uses it.
@@ -389,6 +389,27 @@ mod tests {
     }
 
     #[test]
+    fn a_new_place_of_the_log_is_taken_back_unless_the_log_has_changed_there() {
+        for (old, text, is_taken_back) in
+            [("data/wal", "copied", true), ("old", "copied", true), ("old", "newer", false)]
+        {
+            let root = tempfile::tempdir().unwrap();
+            let [data, old, new] = ["data", old, "new"].map(|name| root.path().join(name));
+            for log in [&old, &new] {
+                fs::create_dir_all(log).unwrap();
+                fs::write(log.join("1.wal"), "copied").unwrap();
+            }
+            link_log(&data, &old).unwrap();
+            let place = LogPlace::of(&data);
+            link_log(&data, &new).unwrap();
+            fs::write(new.join("1.wal"), text).unwrap();
+            place.put_back(&data).unwrap();
+            let expected = if is_taken_back { old } else { new };
+            assert_eq!(data.join("wal").canonicalize().unwrap(), expected.canonicalize().unwrap());
+        }
+    }
+
+    #[test]
     fn a_second_data_directory_gets_a_log_only_when_the_first_has_given_it_up() {
         let root = tempfile::tempdir().unwrap();
         let [original, copy, log] = ["original", "copy", "log"].map(|name| root.path().join(name));
@@ -418,26 +439,5 @@ mod tests {
         assert!(is_etcds(root.path()));
         fs::write(root.path().join("SUPER"), "").unwrap();
         assert!(!is_etcds(root.path()) && is_mixed(root.path()));
-    }
-
-    /// etcd creates `member/snap` before it serves.
-    #[test]
-    fn etcd_is_kept_out_whatever_has_the_name_member() {
-        let prepared: [fn(&Path) -> io::Result<()>; 5] = [
-            |_| Ok(()),
-            |member| fs::write(member, ""),
-            |member| fs::create_dir(member),
-            |member| fs::create_dir_all(member.join("lost+found")),
-            |member| symlink(".", member),
-        ];
-        for (number, prepare) in prepared.into_iter().enumerate() {
-            let root = tempfile::tempdir().unwrap();
-            prepare(&root.path().join("member")).unwrap();
-            for _start in 0..2 {
-                keep_etcd_out(root.path()).unwrap();
-                assert!(fs::create_dir_all(root.path().join("member/snap")).is_err(), "{number}");
-                assert!(!has_data_of_etcd(root.path()), "{number}");
-            }
-        }
     }
 }

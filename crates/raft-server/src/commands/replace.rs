@@ -19,7 +19,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use super::data_dir::{GUARD, keep_etcd_out, log_files};
+use super::data_dir::log_files;
+use super::guard::{GUARD, keep_etcd_out};
 use crate::member::marker::{CAUGHT_UP, CORRUPT, JOINED, VALUE_FILES};
 
 const PART: &str = "replacement.part";
@@ -221,7 +222,7 @@ mod tests {
         while let Some(path) = unvisited.pop() {
             if path.is_dir() {
                 unvisited.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
-            } else if !path.ends_with(GUARD) {
+            } else if !path.ends_with("member/snap") {
                 let name = path.strip_prefix(directory).unwrap().to_owned();
                 found.insert(name, fs::read_to_string(path).unwrap());
             }
@@ -248,7 +249,8 @@ mod tests {
                 }
                 finish(&directory).unwrap();
                 assert_eq!(contents(&directory), expected, "{log}, step {crash_after}");
-                assert!(directory.join(GUARD).is_file() && !directory.join(NEW_LOG).exists());
+                assert!(directory.join("member/snap").is_file());
+                assert!(!directory.join(NEW_LOG).exists());
                 if left > 0 {
                     break;
                 }

@@ -11,9 +11,10 @@
 //! old one even if you use the same flags. Members of the old cluster can't join it, and neither
 //! can an initial member that wasn't restored.
 //!
-//! The data directory must be empty. Until the whole backup has been verified and decoded, the
-//! directory contains only value files and a marker file, which prevents a member from starting
-//! after an interrupted restore. Everything is synced to disk before the result is printed.
+//! The data directory must be empty, apart from the files of a member that never got a log entry.
+//! Until the whole backup has been verified and decoded, the restore adds only value files and a
+//! marker file, which prevents a member from starting after an interrupted restore. Everything is
+//! synced to disk before the result is printed.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
@@ -25,20 +26,21 @@ use std::sync::atomic::Ordering;
 
 pub use raft_archive::Point;
 use raft_backup::{Backup, Fault, HASH_BYTES, Hash, verify};
-use raft_etcd::{DatabaseError, MemberError, check_path};
+use raft_etcd::{DatabaseError, MemberError, Outdated, check_path};
 use raft_kv::Values;
 use raft_runtime::port::{HardState, Persist};
 use raft_runtime::{
     ClusterId, FileStorage, GroupId, Membership, RaftConfig, SnapshotError, StartError,
     StateMachine as _, Storage as _, StorageError, Term, bootstrap,
 };
-use raft_service::recovery::first_term;
+use raft_service::recovery::{first_term, unused};
 use sha2::{Digest as _, Sha256};
 
 use self::etcd::TakenOver;
 use self::files::Files;
 use crate::clock;
-use crate::commands::data_dir::{keep_etcd_out, link_log};
+use crate::commands::data_dir::{LOG_OWNER, link_log};
+use crate::commands::guard::{GUARD, is_only_guard, keep_etcd_out};
 use crate::commands::huge_pages::Loading;
 use crate::commands::owner::{Owner, missing};
 use crate::commands::progress::Progress;
@@ -48,7 +50,8 @@ use crate::config::ids::{self, MemberId};
 use crate::config::memory::Memory;
 use crate::config::{ClusterState, Config, ConfigError};
 use crate::member::join::MemberIdentity;
-use crate::member::marker::{self, RESTORING};
+use crate::member::marker::{self, FORCED, JOINED, RESTORING};
+use crate::member::remembered::{NAME, TOKEN};
 use crate::member::state_machine::Machine;
 use crate::member::switch_to_files;
 
@@ -107,7 +110,8 @@ large backup go straight to disk, so they don't have to fit in memory.
         Keep leases from expiring until 'raftctl make-mirror --same-revisions' finishes or a client
         changes a key or a lease. Pass this flag for every member.
   --accept-data-loss 'false'
-        Accept an etcd database that has lost records. Keys may be missing or out of date.
+        Accept etcd files that have lost records or lack newer writes. Keys may be missing or out
+        of date.
 
 Exit status: 0 if the backup was restored, 1 otherwise.
 ";
@@ -360,6 +364,9 @@ pub enum RestoreError {
     /// The etcd member's data directory can't be used.
     #[error("{0}")]
     Member(MemberError),
+    /// The etcd files may lack acknowledged writes.
+    #[error("{0}, or add --accept-data-loss")]
+    Outdated(Outdated),
     /// The etcd member's log wasn't found in this directory.
     #[error(
         "found no etcd log in {0}; if etcd ran with --wal-dir, pass that directory as \
@@ -420,8 +427,9 @@ fn describe_fault(fault: &Fault) -> String {
 fn describe_database_error(error: &DatabaseError) -> String {
     if matches!(error, DatabaseError::Hash { is_missing: true }) {
         format!(
-            "{error}: the file is truncated, or is a copy of member/snap/db; to restore such a \
-             copy, add --skip-hash-check"
+            "{error}: the file is truncated, or is a copy of member/snap/db, which can lack \
+             the newest writes; use --from-etcd-data-dir, or to restore such a copy, add \
+             --skip-hash-check"
         )
     } else if matches!(error, DatabaseError::Foreign) {
         Fault::Foreign { is_of_etcd: false }.to_string()
@@ -529,7 +537,10 @@ impl NewCluster {
 fn write_directory(options: &RestoreOptions, new: &NewCluster) -> Result<Restored, RestoreError> {
     let config = &options.config;
     check_empty(&config.data_dir)?;
-    if let Some(log) = &config.wal_dir {
+    // The log that the data directory links to has just been checked with it.
+    let linked = config.data_dir.join("wal").canonicalize().ok();
+    let is_other = |log: &&PathBuf| linked.is_none() || log.canonicalize().ok() != linked;
+    if let Some(log) = config.wal_dir.as_ref().filter(is_other) {
         check_empty(log).map_err(|error| {
             if options.is_etcd_data_dir {
                 RestoreError::LogNotEmpty(Box::new(error))
@@ -557,6 +568,8 @@ fn write_directory(options: &RestoreOptions, new: &NewCluster) -> Result<Restore
     let parent = ids::restored_half(&hash, options.bump_revision);
     let cluster = ClusterId::new(u128::from(parent) << 64 | u128::from(new.id));
     let member = new.member;
+    unused::discard(&config.data_dir, &OF_FIRST_START)
+        .map_err(|error| RestoreError::Directory { directory: config.data_dir.clone(), error })?;
     if let Some(log) = &config.wal_dir {
         let linked = link_log(&config.data_dir, log);
         linked.map_err(|error| RestoreError::Directory { directory: log.clone(), error })?;
@@ -648,7 +661,7 @@ fn lock(directory: &Path) -> io::Result<File> {
     let lock = File::open(directory)?;
     if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
         return Err(io::Error::other(
-            "another restore is writing to it; wait for that restore to finish, or stop it",
+            "another restore is writing to it, or a member is starting in it; stop that process",
         ));
     }
     Ok(lock)
@@ -710,8 +723,9 @@ fn read_backup(path: &Path, values: Option<&Arc<Values>>) -> Result<Source, Rest
     Ok(Source { machine: machine.for_new_cluster(), origin, term, hash, notes: Vec::new() })
 }
 
-/// Refuses a directory in which there is anything but what a file system puts there itself, and
-/// what an interrupted restore leaves before it has read the backup.
+/// Refuses a directory in which there is anything but what a file system puts there itself, what a
+/// member leaves before its first log entry, and what an interrupted restore leaves before it has
+/// read the backup.
 fn check_empty(directory: &Path) -> Result<(), RestoreError> {
     let failed = |error| RestoreError::Directory { directory: directory.into(), error };
     let entries = match fs::read_dir(directory) {
@@ -719,10 +733,16 @@ fn check_empty(directory: &Path) -> Result<(), RestoreError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(failed(error)),
     };
+    let leftovers = unused::leftovers(directory, &OF_FIRST_START);
     for entry in entries {
         let found = entry.map_err(failed)?.file_name();
-        let is_left = found == RESTORING || found == SNAPSHOTS && has_only_values(directory);
-        if found != "lost+found" && !is_left {
+        let is_left = match found.to_str() {
+            Some("lost+found" | "fixtures" | LOG_OWNER | RESTORING) => true,
+            Some(GUARD) => is_only_guard(directory),
+            Some(SNAPSHOTS) if has_only_values(directory) => true,
+            _ => leftovers.contains(&directory.join(&found)),
+        };
+        if !is_left {
             let (directory, found) = (directory.into(), found.into());
             return Err(RestoreError::NotEmpty { directory, found });
         }
@@ -740,6 +760,9 @@ fn has_only_values(directory: &Path) -> bool {
 }
 
 const SNAPSHOTS: &str = "snapshots";
+
+/// The files that a member adds to those of its storage before it has a log entry.
+const OF_FIRST_START: [&str; 4] = [NAME, TOKEN, JOINED, FORCED];
 
 #[cfg(test)]
 mod samples;

@@ -1,15 +1,17 @@
 //! Starts a member and serves its clients until it stops. This is what `raftd` does when you run it
 //! with flags only.
 //!
-//! A starting member opens its data directory, determines its member and cluster IDs, starts the
-//! Raft node and its peer connections, and finally opens the client ports. It logs
-//! `ready to serve client requests` once it can respond to requests.
+//! A starting member checks its settings, opens its data directory, determines its member and
+//! cluster IDs, starts the Raft node and its peer connections, and finally opens the client ports.
+//! It logs `ready to serve client requests` once it can respond to requests. A start that ends
+//! before the node runs leaves the data directory as it was.
 
 mod error;
 mod identity;
 mod prepare;
 mod process;
 mod storage;
+mod undo;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use raft_runtime::remote::connections_for_clients;
 use raft_runtime::start::OtherData;
 use raft_runtime::{
     Disk as _, FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember, NodeId,
-    Raft, RaftConfig, RealDisk, Restored, SnapshotPolicy, StartError, Storage as _,
+    Raft, RaftConfig, RealDisk, SnapshotPolicy, StartError, Storage as _,
 };
 use raft_service::backups::driver::{self, Exit, FirstStart, Peers, Scheduler, back_up};
 use raft_service::open_files::raise_limit;
@@ -31,8 +33,10 @@ use self::identity::{Identified, identify, watch_disk};
 pub use self::process::run;
 pub(crate) use self::storage::check_directory;
 use self::storage::is_near_other_data;
+use self::undo::Undo;
 use crate::api::backup::BACKUPS_MAX;
 use crate::auth::{Passwords, Tokens, Users};
+use crate::commands::guard;
 use crate::commands::huge_pages::Loading;
 use crate::commands::progress::Progress;
 use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
@@ -82,18 +86,13 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
     let files_max = raise_limit();
     let own = config.clone();
     let preparing = spawn_blocking(move || prepare::prepare(&own));
-    let lock = tokio::select! {
-        prepared = preparing => prepared.map_err(ServeError::Task)??,
+    let mut undo = tokio::select! {
+        prepared = preparing => Some(prepared.map_err(ServeError::Task)??),
         () = &mut stop => return Ok(()),
     };
-    let mut opened = storage::open_storage(&config)?;
-    drop(lock);
-    prepare::remember_force(&config)?;
-    while Box::pin(run_node(config.clone(), opened, files_max, &mut starter, &mut stop)).await?
+    while Box::pin(run_node(config.clone(), &mut undo, files_max, &mut starter, &mut stop)).await?
         == End::StartAgain
-    {
-        opened = storage::open_storage(&config)?;
-    }
+    {}
     Ok(())
 }
 
@@ -107,16 +106,16 @@ enum End {
 
 async fn run_node(
     mut config: Config,
-    opened: (FileStorage, Restored),
+    undo: &mut Option<Undo>,
     files_max: u64,
     starter: &mut Starter,
     mut stop: impl Future<Output = ()> + Unpin,
 ) -> Result<End, ServeError> {
-    config.ports.prepare().map_err(ServeError::Certificate)?;
+    let opened = storage::open_storage(&config)?;
     let keyring = config.ports.clients.clone().map(Keyring::open).transpose();
     let keyring = keyring.map_err(ServeError::Keyring)?;
-    let backups = config.backups.as_ref().map(backups::open).transpose();
-    let backups = backups.map_err(ServeError::Backups)?.map(Arc::new);
+    let backups = config.backups.as_ref().map(|it| backups::open(it, &config.data_dir));
+    let backups = backups.transpose().map_err(ServeError::Backups)?.map(Arc::new);
     let Identified { storage, identity, is_empty, is_restored } = tokio::select! {
         biased;
         found = identify(&mut config, starter, opened) => found?,
@@ -138,11 +137,15 @@ async fn run_node(
     } else if is_empty {
         raft = raft.with_founding(starter.founding_rule(&config, other_data()));
     }
+    storage::protect(&config, is_empty)?;
     let loading = Loading::begin();
     let progress = Progress::begin(|text| tracing::info!("loading the store: {text}"));
     let (member, host) = start_node(config, storage, (identity, raft), backups, process)?;
     drop(progress);
-    remembered::store(&member.config);
+    if let Some(undo) = undo.take() {
+        undo.keep();
+    }
+    record_start(&member.config)?;
     tokio::spawn(loading.until_replayed(member.raft.clone()));
     let mut acceptors = accept_clients(&member, keyring.as_ref(), files_max).await?;
     let mut background = spawn_background_tasks(&member, to_check.is_some());
@@ -174,6 +177,14 @@ async fn run_node(
     background.abort_all();
     stop_node(&member, acceptors, ended.as_ref().ok().copied()).await;
     ended
+}
+
+/// Stores what the next start has to know about this one.
+fn record_start(config: &Config) -> Result<(), ServeError> {
+    remembered::store(config);
+    // The old form still keeps etcd out, and the next start tries again.
+    _ = guard::upgrade(&config.data_dir);
+    prepare::remember_force(config)
 }
 
 /// Ends the calls of clients, and then the node.
@@ -244,11 +255,14 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(follow_cluster(Arc::clone(member)));
     background.spawn(track_isolation(Arc::clone(member)));
     background.spawn(trouble::log_troubles(Arc::clone(member)));
+    background.spawn(crate::member::view::share_view(Arc::clone(member)));
+    background.spawn(crate::frontend::console::share_traffic(Arc::clone(member)));
     background.spawn(watch_disk_speed(Arc::clone(member)));
     background.spawn(announce_when_ready(Arc::clone(member)));
     background.spawn(tick_leases(Arc::clone(member)));
     background.spawn(incremental_snapshots::follow(Arc::clone(member)));
     background.spawn(switch_to_files::follow(Arc::clone(member)));
+    background.spawn(crate::member::defrag::queue::respond_to_peers(Arc::clone(member)));
     let (raft, store) = (member.raft.clone(), member.store.clone());
     background.spawn(compact_periodically(raft, store, member.config.retention));
     let own = Arc::clone(member);
@@ -343,7 +357,7 @@ fn machine_for(
         tokens: Tokens::new(config.users.token_ttl),
         metrics: Arc::new(metrics),
         tail: backups.map(|backups| backups.tail().clone()),
-        audits: !config.audit_prefixes.is_empty(),
+        audit_prefixes: config.audit_prefixes.clone(),
         value_files: config.value_memory.map(|memory| values::ValueSettings {
             cache_bytes: memory.cache_bytes,
             disk_bytes: RealDisk.total_bytes(&config.data_dir).unwrap_or(u64::MAX),
@@ -385,12 +399,10 @@ fn start_node(
         .build()
         .map_err(|error| ServeError::Start(Box::new(error)))?;
     let raft = host.handle();
-    let (raft_cluster, backups) = (identity.cluster, Arc::new(Semaphore::new(BACKUPS_MAX)));
     metrics.count_after(raft.commit_index());
     let corrupt = Marker::read(&config.data_dir, marker::CORRUPT);
     let fitness = Fitness::default();
     fitness.set(&raft, Reason::Corrupt, corrupt.is_set());
-    let catch_up = CatchUp::new(Marker::read(&config.data_dir, marker::CAUGHT_UP));
     let isolation = Arc::new(isolation_for(&config));
     let log = Proposer { raft: raft.clone(), metrics: Arc::clone(&metrics), isolation };
     let users = Users {
@@ -410,19 +422,20 @@ fn start_node(
         announced,
         users,
         metrics,
+        view_sources: crate::member::view::ViewSources::new(&config),
+        catch_up: CatchUp::new(Marker::read(&config.data_dir, marker::CAUGHT_UP)),
         config,
         cluster_id: identity.cluster_id(),
-        raft_cluster,
+        raft_cluster: identity.cluster,
         quota,
         turns: Turns::of_member(),
         handover,
         corrupt,
         fitness,
         disk_watch: DiskWatch::default(),
-        catch_up,
         mirror,
         renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),
-        backups,
+        backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
         continuous_backups,
         backup_peers: Peers::default(),
         decisions: Decisions::default(),

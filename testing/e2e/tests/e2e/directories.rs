@@ -1,6 +1,8 @@
-//! Data directories at the wrong level, and those that root writes for the user of a service.
+//! Data directories at the wrong level, after a failed start, after `member` was deleted, and those
+//! that root writes for the user of a service.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -8,6 +10,7 @@ use std::process::Stdio;
 use raft_tests::{Cluster, Settings, eventually, raftctl, raftd, run, skip};
 use tokio::process::Command;
 
+use crate::installers::files;
 use crate::recovery::recover_member;
 
 const SERVICE: u32 = 65532;
@@ -46,6 +49,115 @@ async fn no_cluster_is_bootstrapped_directly_inside_or_above_a_data_directory() 
         assert_eq!(status, Some(1), "{errors}");
         assert!(errors.contains(&format!("with --data-dir={},", data.display())), "{errors}");
     }
+}
+
+/// Starts the first member with these flags, checks that it fails for this reason, and that the
+/// directories and files of the cluster are still the same ones.
+async fn fails_without_a_trace(cluster: &Cluster, flags: &[String], reason: &str) {
+    let listed = || {
+        let mut paths: Vec<_> = files(cluster.dir()).into_keys().collect();
+        paths.push(fs::read_link(cluster.data_dir(0).join("wal")).unwrap_or_default());
+        paths
+    };
+    let before = listed();
+    let output = run(&[&cluster.arguments(0), flags].concat(), &[]).await;
+    let errors = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.code() == Some(1) && errors.contains(reason), "{flags:?}: {errors}");
+    assert_eq!(listed(), before, "{flags:?}");
+}
+
+fn wal_dir(log: &Path) -> String {
+    format!("--wal-dir={}", log.display())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_first_start_leaves_nothing_behind() {
+    let cluster = Cluster::prepare(Settings { members: 1, ..Settings::default() });
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = format!("http://{}", listener.local_addr().unwrap());
+    let own = format!("http://0.0.0.0:{}", cluster.ports().client(0));
+    let tls = "--listen-client-urls=https://127.0.0.1:0";
+    let mistakes = [
+        (format!("--listen-client-urls={taken}"), "already in use"),
+        (format!("--listen-peer-urls={taken}"), "already in use"),
+        (format!("--listen-metrics-urls={taken}"), "already in use"),
+        (format!("--listen-metrics-urls={own}"), "has the same address"),
+        (format!("{tls} --cert-file=missing.crt --key-file=missing.key"), "missing."),
+        (format!("{tls} --auto-tls --initial-cluster-state=existing"), "lists only this member"),
+    ];
+    for _missing_then_empty in 0..2 {
+        for (flags, reason) in &mistakes {
+            let mut flags: Vec<_> = flags.split(' ').map(str::to_owned).collect();
+            flags.extend([wal_dir(&cluster.dir().join("fast/log")), "--force-new-cluster".into()]);
+            fails_without_a_trace(&cluster, &flags, reason).await;
+        }
+        fs::create_dir_all(cluster.data_dir(0)).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_start_does_not_switch_to_a_new_log_directory() {
+    let mut cluster = stopped(2).await;
+    let log = cluster.dir().join("copy");
+    let copied =
+        Command::new("cp").arg("-a").arg(cluster.data_dir(0).join("wal")).arg(&log).status();
+    assert!(copied.await.unwrap().success());
+    // The member notices only after it has opened its log that it may be a copy.
+    let moved = ["--name=other", "--initial-advertise-peer-urls=http://127.0.0.1:1"];
+    let flags = [wal_dir(&log), moved[0].to_owned(), moved[1].to_owned()];
+    fails_without_a_trace(&cluster, &flags, "may be a copy").await;
+    cluster.launch(1);
+    cluster.restart(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_replaces_a_member_that_never_took_part_but_not_while_it_runs() {
+    let source = stopped(1).await;
+    let mut cluster = Cluster::prepare(Settings::default());
+    let log = wal_dir(&cluster.dir().join("log"));
+    cluster.set_flags(0, std::slice::from_ref(&log));
+    cluster.launch(0);
+    let data = cluster.data_dir(0);
+    eventually("the node runs", || async { data.join("NAME").metadata() }).await;
+    let restore = ["restore".to_owned(), source.dir().join("backup").display().to_string()];
+    cluster.set_flags(0, &[log, cluster.list_of(&[0])]);
+    assert_eq!(run_in(&cluster, &restore, &data).await.0, Some(1));
+    cluster.kill(0).await;
+    let (status, errors) = run_in(&cluster, &restore, &data).await;
+    assert_eq!(status, Some(0), "{errors}");
+
+    // Only its log shows that this directory has had a `member`.
+    fs::remove_dir_all(data.join("member")).unwrap();
+    fails_without_a_trace(&cluster, &[], "was deleted or emptied").await;
+    fs::write(data.join("member"), "").unwrap();
+    cluster.restart(0).await;
+    assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_ways_to_wipe_etcd_never_leave_the_old_keys_in_service() {
+    let mut cluster = Cluster::prepare(Settings { members: 1, ..Settings::default() });
+    cluster.set_flags(0, &[wal_dir(&cluster.dir().join("log"))]);
+    cluster.restart(0).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    let data = cluster.data_dir(0);
+    let shell = async |command: &str| {
+        let status = Command::new("sh").args(["-c", command]).current_dir(&data).status().await;
+        assert!(status.unwrap().success(), "{command}");
+    };
+    // The first remedy leaves `member` as versions 0.2 to 0.4 had it.
+    for (wipe, remedy) in [("rm -rf member", "member"), ("rm -rf member/*", "member/snap")] {
+        cluster.kill(0).await;
+        shell(wipe).await;
+        fails_without_a_trace(&cluster, &[], &format!("touch {}", data.join(remedy).display()))
+            .await;
+        shell(&format!("touch {remedy}")).await;
+        cluster.restart(0).await;
+        assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
+    }
+    cluster.kill(0).await;
+    shell("rm -rf ./*").await;
+    fails_without_a_trace(&cluster, &[], "any files in --wal-dir away").await;
 }
 
 /// Where the data directory is a mount point, its files can only move into it.

@@ -465,7 +465,7 @@ fn unusable_directories_have_different_errors() {
 fn etcd_can_start_in_neither_directory_of_a_recovery() {
     let directory = tempfile::tempdir().unwrap();
     said(&survivor(directory.path()));
-    for name in ["n1/member", "n1.recovered/member"] {
+    for name in ["n1/member/snap", "n1.recovered/member/snap"] {
         assert!(directory.path().join(name).is_file(), "{name}");
     }
 }

@@ -15,7 +15,7 @@ use raft_storage::force_new_cluster_with;
 use serde_json::{Value, json};
 
 use super::RecoverError;
-use crate::commands::data_dir::{GUARD, keep_etcd_out};
+use crate::commands::guard::{GUARD, keep_etcd_out};
 use crate::member::marker::CORRUPT;
 
 /// The name of the file in a recovered data directory that lists all recoveries so far.

@@ -12,7 +12,8 @@ use raft_etcd::{InitialMember, RestoredMember};
 use raft_runtime::{Member, Membership, NodeId};
 
 use super::{NewCluster, RestoreError, RestoreOptions, write_directory};
-use crate::commands::data_dir::{GUARD, link_log, log_files};
+use crate::commands::data_dir::{link_log, log_files};
+use crate::commands::guard::GUARD;
 use crate::commands::progress::Progress;
 use crate::commands::replace::{Staging, replace};
 use crate::config::{Config, Url};

@@ -304,5 +304,5 @@ fn a_user_with_an_empty_password_is_named() {
 fn etcd_cannot_start_in_a_restored_directory() {
     let directory = tempfile::tempdir().unwrap();
     restore_as(&directory, &sound(), 1, &[]).unwrap();
-    assert!(directory.path().join("n1/member").is_file());
+    assert!(directory.path().join("n1/member/snap").is_file());
 }

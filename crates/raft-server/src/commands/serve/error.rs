@@ -63,7 +63,7 @@ pub enum ServeError {
     /// `--force-new-cluster` was rejected or failed.
     #[error("cannot force a new cluster")]
     ForceNewCluster(#[source] std::io::Error),
-    /// The directory is in use, or an interrupted replacement of its data could not be finished.
+    /// The directory is in use, or its files could not be written or replaced.
     #[error("cannot prepare data directory {path}")]
     Replace {
         /// The directory.
@@ -77,11 +77,24 @@ pub enum ServeError {
     /// The data directory contains both `raftd` and etcd data.
     #[error(
         "data directory {path} contains both raftd and etcd data; to keep raftd's data, move \
-         {path}/member out of the directory; see docs/getting-started/migrate-from-etcd.md"
+         {path}/member out of the directory and create an empty file in its place; to keep etcd's, \
+         move everything else out"
     )]
     MixedDirectory {
         /// The directory.
         path: String,
+    },
+    /// Someone has deleted `member`, which would wipe an etcd member, but the data is still there.
+    #[error(
+        "{path}/member was deleted or emptied, but the data is still in {path}; to start empty, \
+         move that whole directory and any files in --wal-dir away; to keep the data, run: touch {}",
+        quote_path(.guard)
+    )]
+    PartlyDeleted {
+        /// The directory.
+        path: String,
+        /// The file that lets the member start with its data again.
+        guard: PathBuf,
     },
     /// A restore into the data directory hasn't finished.
     #[error(
@@ -195,6 +208,7 @@ impl ServeError {
             | Self::Replace { .. }
             | Self::FirstStart(_)
             | Self::MixedDirectory { .. }
+            | Self::PartlyDeleted { .. }
             | Self::UnfinishedRestore { .. }
             | Self::LogDirectory { .. }
             | Self::Recovered { .. }

@@ -1,34 +1,42 @@
 //! Brings the data directory into the state that the operator has asked for, before it's opened.
 //!
-//! Most starts have nothing to do here. The others finish an interrupted replacement, convert a
-//! directory that `etcdutl` restored, or carry out `--force-new-cluster`, in this order.
+//! Most starts only check their settings here. The others then finish an interrupted replacement,
+//! convert a directory that `etcdutl` restored, or carry out `--force-new-cluster`, in this order.
 //!
 //! `--force-new-cluster` acts only at the first of consecutive starts that have it. Operators
 //! forget to remove the flag, and by the next restart the cluster may have grown again. If all
 //! members were down at that moment, each of them would otherwise start a cluster of its own.
 
-use std::fs::File;
-use std::net::TcpListener;
-
-use raft_runtime::{Keyring, NodeId, StartError};
+use raft_runtime::{Keyring, NodeId, PortCheck, StartError};
+use raft_service::recovery::survey::check_stopped;
+use tokio::runtime::Handle;
 
 use super::ServeError;
-use super::storage::{check_directory, with_log};
+use super::storage::{check_directory, place_log};
+use super::undo::Undo;
 use crate::commands::data_dir::is_etcds;
 use crate::commands::recover::in_place::{force_new_cluster, must_be_meant_alone, was_forced};
 use crate::commands::replace;
 use crate::commands::restore::convert::Conversion;
 use crate::config::{BackupConfig, Config, ConfigError};
+use crate::frontend::listener::Listener;
 use crate::member::clones::must_have_its_name;
 use crate::member::marker::{self, FORCED};
 use crate::member::remembered::{self, NAME};
+use crate::member::transport::addresses;
 use crate::shell::quote_path;
 
 /// Prepares the data directory. Other starts are locked out until the result is dropped.
-pub(super) fn prepare(config: &Config) -> Result<Option<File>, ServeError> {
+pub(super) fn prepare(config: &Config) -> Result<Undo, ServeError> {
     let path = config.data_dir.display().to_string();
     let failed = |source| ServeError::Replace { path: path.clone(), source };
-    let lock = replace::lock(&config.data_dir).map_err(failed)?;
+    let undo = Undo::begin(config).map_err(failed)?;
+    if let Err(error) = check_stopped(&config.data_dir) {
+        // Whatever changes in the directory is the work of the running member.
+        undo.keep();
+        return Err(ServeError::Storage { path, source: Box::new(error) });
+    }
+    check_settings(config)?;
     if replace::is_pending(&config.data_dir) {
         // After the crash, a rollback may have started etcd on the files that would be deleted.
         if is_etcds(&config.data_dir) && matches!(Conversion::examine(config), Ok(None)) {
@@ -42,7 +50,7 @@ pub(super) fn prepare(config: &Config) -> Result<Option<File>, ServeError> {
         convert(config, &conversion)?;
     }
     if !config.data_dir.join("SUPER").exists() {
-        return must_allow_first_start(config).map(|()| lock);
+        return must_allow_first_start(config).map(|()| undo);
     }
     if config.forces_new_cluster && was_forced(&config.data_dir) {
         tracing::warn!(
@@ -51,10 +59,10 @@ pub(super) fn prepare(config: &Config) -> Result<Option<File>, ServeError> {
             quote_path(&config.data_dir.join(FORCED))
         );
     } else if config.forces_new_cluster {
-        check_settings(config)?;
-        with_log(config, || force_new_cluster(config).map_err(ServeError::ForceNewCluster))?;
+        place_log(config)?;
+        force_new_cluster(config).map_err(ServeError::ForceNewCluster)?;
     }
-    Ok(lock)
+    Ok(undo)
 }
 
 fn convert(config: &Config, conversion: &Conversion) -> Result<(), ServeError> {
@@ -69,7 +77,6 @@ fn convert(config: &Config, conversion: &Conversion) -> Result<(), ServeError> {
     if config.forces_new_cluster && !is_alone {
         must_be_meant_alone(config).map_err(ServeError::ForceNewCluster)?;
     }
-    check_settings(config)?;
     let own_name = if config.stated.name { &config.name } else { name };
     let converted =
         conversion.run(config, |staging| remembered::write(&staging.data_dir, NAME, own_name));
@@ -79,20 +86,23 @@ fn convert(config: &Config, conversion: &Conversion) -> Result<(), ServeError> {
     })
 }
 
-/// Fails now if the certificates, the backup location, or the addresses would stop the start after
-/// the data has been replaced.
+/// Fails now if the certificates, the backup location, or the addresses would stop the start later.
+///
+/// The ports aren't opened yet, because loading the data can take minutes. Until the member can
+/// respond, a client is better off with a refused connection, so that it tries another member.
 fn check_settings(config: &Config) -> Result<(), ServeError> {
     config.ports.prepare().map_err(ServeError::Certificate)?;
-    for tls in config.ports.clients.iter().chain(config.ports.peers.tls()) {
-        Keyring::open(tls.clone()).map_err(ServeError::Keyring)?;
-    }
+    config.ports.clients.clone().map(Keyring::open).transpose().map_err(ServeError::Keyring)?;
     config.backups.as_ref().map(BackupConfig::open).transpose().map_err(ServeError::Backups)?;
-    let urls = [&config.listen_peer_urls, &config.listen_client_urls, &config.listen_metrics_urls];
-    for url in urls.into_iter().flatten().filter(|url| url.socket_path().is_none()) {
-        if let Err(error) = TcpListener::bind(url.authority()) {
-            let cause = StartError::System(format!("cannot listen at {url}: {error}"));
-            return Err(ServeError::Start(Box::new(cause)));
-        }
+    let failed = |error| ServeError::Start(Box::new(StartError::Transport(error)));
+    let mut ports = PortCheck::default();
+    ports.add(&addresses(&config.listen_peer_urls), &config.ports.peers).map_err(failed)?;
+    for url in config.listen_client_urls.iter().chain(&config.listen_metrics_urls) {
+        let checked = match url.socket_path() {
+            Some(_) => Handle::current().block_on(Listener::bind(url)).map(drop),
+            None => ports.add_address(&url.authority()),
+        };
+        checked.map_err(|source| ServeError::Listen { address: url.authority(), source })?;
     }
     Ok(())
 }

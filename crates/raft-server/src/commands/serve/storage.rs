@@ -1,6 +1,5 @@
 //! Opens the data directory of a member, unless a start there would hide or revive other data.
 
-use std::os::unix::fs::symlink;
 use std::{fs, io};
 
 use raft_runtime::{
@@ -10,7 +9,7 @@ use raft_runtime::{
 use super::ServeError;
 use crate::commands::recover::write::fence_of;
 use crate::commands::restore::convert::Conversion;
-use crate::commands::{data_dir, replace};
+use crate::commands::{data_dir, guard, replace};
 use crate::config::Config;
 use crate::config::memory::Memory;
 use crate::member::join::{MemberIdentity, has_running_peer};
@@ -20,51 +19,59 @@ use crate::member::marker::RESTORING;
 pub(super) fn open_storage(config: &Config) -> Result<(FileStorage, Restored), ServeError> {
     let path = config.data_dir.display().to_string();
     let failed = |error| ServeError::Storage { path: path.clone(), source: Box::new(error) };
-    let mut storage = with_log(config, || {
-        FileStorage::open_with_options(&config.data_dir, file_options(config)).map_err(failed)
-    })?;
-    data_dir::keep_etcd_out_or_warn(&config.data_dir);
-    data_dir::keep_private(&config.data_dir);
+    place_log(config)?;
+    let mut storage =
+        FileStorage::open_with_options(&config.data_dir, file_options(config)).map_err(failed)?;
     let restored = storage.restore(GroupId::ZERO).map_err(failed)?;
     log_recovery(storage.recovery(), &restored);
     warn_of_values_beyond_memory(config);
     Ok((storage, restored))
 }
 
-/// Points the data directory to `--wal-dir`, if that is given, and then uses it. If that fails, the
-/// flag may have been wrong, so the directory points to its previous log again.
-pub(super) fn with_log<T>(
-    config: &Config,
-    use_log: impl FnOnce() -> Result<T, ServeError>,
-) -> Result<T, ServeError> {
+/// Points the data directory to `--wal-dir`, if that is given, and claims the log.
+pub(super) fn place_log(config: &Config) -> Result<(), ServeError> {
     let link = config.data_dir.join("wal");
-    let previous = fs::read_link(&link).ok();
     if let Some(log) = &config.wal_dir {
         let linked = data_dir::link_log(&config.data_dir, log);
         linked.map_err(|source| ServeError::LogDirectory { path: log.clone(), source })?;
-    } else if let Some(path) = previous.clone().filter(|_| !link.exists()) {
+    } else if let Some(path) = fs::read_link(&link).ok().filter(|_| !link.exists()) {
         let source = io::Error::other(
             "the directory is missing; if the log has moved, set --wal-dir to its new path",
         );
         return Err(ServeError::LogDirectory { path, source });
     }
-    let claimed = data_dir::claim_log(&config.data_dir).map_err(|source| {
-        ServeError::LogDirectory { path: fs::read_link(&link).unwrap_or_default(), source }
-    });
-    claimed.and_then(|()| use_log()).inspect_err(|_| {
-        if let Some(previous) =
-            previous.filter(|old| fs::read_link(&link).is_ok_and(|new| new != *old))
-        {
-            // The first error is the one to report.
-            _ = fs::remove_file(&link).and_then(|()| symlink(previous, &link));
-        }
+    data_dir::claim_log(&config.data_dir).map_err(|source| ServeError::LogDirectory {
+        path: fs::read_link(&link).unwrap_or_default(),
+        source,
     })
+}
+
+/// Keeps etcd and other users out of the data directory, before the node writes to it.
+pub(super) fn protect(config: &Config, is_empty: bool) -> Result<(), ServeError> {
+    match guard::keep_etcd_out(&config.data_dir) {
+        Ok(()) => {}
+        Err(source) if is_empty => {
+            return Err(ServeError::Replace {
+                path: config.data_dir.display().to_string(),
+                source,
+            });
+        }
+        // On a full disk, a member that has data must start, so that the operator can free space.
+        Err(error) => tracing::warn!(
+            path = %config.data_dir.join(guard::GUARD).display(),
+            %error,
+            "cannot create the marker file that keeps etcd from starting in this data directory; \
+             create an empty file at this path yourself"
+        ),
+    }
+    data_dir::keep_private(&config.data_dir);
+    Ok(())
 }
 
 /// Checks the data directory without opening or changing it. Returns the conversion that it needs.
 pub(crate) fn check_directory(config: &Config) -> Result<Option<Conversion>, ServeError> {
     let path = config.data_dir.display().to_string();
-    let of_etcd = config.data_dir.join(data_dir::GUARD);
+    let of_etcd = config.data_dir.join(guard::GUARD);
     if let Some(log) = config.wal_dir.clone().filter(|log| log.starts_with(&of_etcd)) {
         let source = io::Error::other("that directory is reserved for etcd; remove the flag");
         return Err(ServeError::LogDirectory { path: log, source });
@@ -91,6 +98,9 @@ pub(crate) fn check_directory(config: &Config) -> Result<Option<Conversion>, Ser
     }
     if data_dir::is_mixed(&config.data_dir) {
         return Err(ServeError::MixedDirectory { path });
+    }
+    if let Some(guard) = guard::deleted_guard(&config.data_dir) {
+        return Err(ServeError::PartlyDeleted { path, guard });
     }
     Ok(None)
 }
