@@ -153,7 +153,7 @@ impl Welcome {
 }
 
 /// Maximum length of texts in bytes; longer ones are truncated.
-const TEXT_BYTES_MAX: usize = 500;
+pub(crate) const TEXT_BYTES_MAX: usize = 500;
 
 pub(crate) fn put_text(text: &str, out: &mut BytesMut) {
     let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
@@ -234,6 +234,8 @@ pub enum RefusalCode {
     Incarnation,
     /// The node is not in the peer list, and unknown nodes are refused.
     UnknownNode,
+    /// The node's certificate doesn't show that it's the member that it claims to be.
+    Certificate,
     /// A reason that was added in a later version of the protocol.
     Other(u8),
 }
@@ -247,6 +249,7 @@ impl RefusalCode {
             Self::OwnId => 4,
             Self::Incarnation => 5,
             Self::UnknownNode => 6,
+            Self::Certificate => 7,
             Self::Other(byte) => byte,
         }
     }
@@ -259,6 +262,7 @@ impl RefusalCode {
             4 => Self::OwnId,
             5 => Self::Incarnation,
             6 => Self::UnknownNode,
+            7 => Self::Certificate,
             other => Self::Other(other),
         }
     }

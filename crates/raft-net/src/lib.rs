@@ -77,7 +77,7 @@ pub use self::stats::{
 #[doc(hidden)]
 pub use self::tcp::fuzz;
 #[doc(hidden)]
-pub use self::tcp::link;
+pub use self::tcp::{CallerCertificate, PortCheck, link};
 pub use self::tcp::{
     ProbeError, Protection, RpcClient, RpcError, RpcServer, RpcTransport, TcpConfig, TcpTransport,
     connect, probe, request_as_guest, resolve, wanted_node, wanted_node_at_any,
@@ -86,6 +86,8 @@ pub use self::tcp::{
 pub use self::tls::{
     CertificateName, Keyring, KeyringError, Socket, Tls, TlsError, TlsIdentity, TlsVersion, Trust,
 };
+#[doc(hidden)]
+pub use self::transport::Directory;
 pub use self::transport::{NetError, PeerAddress, PeerList, SendError, Transport};
 
 /// Earlier name of [`PeerList`].

@@ -17,6 +17,7 @@
 mod acceptor;
 mod addresses;
 mod backoff;
+mod callers;
 mod dial;
 mod failures;
 mod fetch_client;
@@ -31,6 +32,7 @@ mod listeners;
 mod names;
 mod peer;
 mod pings;
+mod port_check;
 mod probe;
 mod queue;
 mod request;
@@ -57,18 +59,22 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+pub use self::callers::CallerCertificate;
 pub use self::dial::connect;
 pub(crate) use self::guest::GUEST_NODE;
 pub use self::guest::request_as_guest;
 pub use self::invitation::{wanted_node, wanted_node_at_any};
 pub use self::names::resolve;
+pub use self::port_check::PortCheck;
 pub use self::probe::{ProbeError, probe};
 pub use self::rpc::{RpcClient, RpcError, RpcServer, RpcTransport};
 pub use self::security::Protection;
 
 use self::addresses::OtherAddresses;
+use self::callers::{Acquaintances, CallerHooks};
 use self::listeners::Listeners;
 use self::peer::Peer;
+use self::probe::{PROBE_NODE, tell_addresses};
 use self::queue::{PushError, cost};
 use self::rpc::Client;
 use self::security::TransportSecurity;
@@ -80,8 +86,8 @@ use crate::lock::{Mutex, RwLock};
 use crate::request::HandlerSlot;
 use crate::stats::{Faults, RefusalCount, SnapshotStats};
 use crate::{
-    Class, Inbox, NetError, NetStats, PeerList, RequestError, RequestHandler, ResponseFuture,
-    SendError, Transport, UnknownPeerPolicy,
+    Class, Directory, Inbox, NetError, NetStats, PeerList, RequestError, RequestHandler,
+    ResponseFuture, SendError, Transport, UnknownPeerPolicy,
 };
 
 /// The settings of a [`TcpTransport`].
@@ -148,7 +154,7 @@ pub struct TcpConfig {
     /// rejected as busy. Each transfer holds one chunk in memory. The default is 4.
     pub serves_max: usize,
     /// What to do when a node that isn't in the peer list connects. The default is to accept it, as
-    /// section 6 of the Raft paper requires.
+    /// section 6 of the Raft paper requires. With TLS, its certificate still has to identify it.
     pub strangers: UnknownPeerPolicy,
     /// How connections are secured. The default is plaintext on loopback addresses only. To listen
     /// on any other address, choose TLS or explicitly allow plaintext.
@@ -222,6 +228,7 @@ pub struct TcpTransport {
     /// The addresses to listen at besides that of the configuration.
     listen: Vec<String>,
     others: OtherAddresses,
+    hooks: CallerHooks,
     guest_handler: Arc<HandlerSlot>,
     /// The settings made before the start; `None` after the start or a stop.
     early: Mutex<Option<BeforeStart>>,
@@ -248,8 +255,8 @@ impl TcpTransport {
     pub fn new(config: TcpConfig) -> Self {
         let early = Mutex::new(Some(BeforeStart::default()));
         let others = OtherAddresses::default();
-        let (listen, guest_handler) = (Vec::new(), Arc::default());
-        Self { config, listen, others, guest_handler, early, running: OnceLock::new() }
+        let (listen, hooks, guest_handler) = Default::default();
+        Self { config, listen, others, hooks, guest_handler, early, running: OnceLock::new() }
     }
 
     /// Listens on these addresses (`host:port`) in addition to [`TcpConfig::listen`]. Use this on a
@@ -286,6 +293,9 @@ impl TcpTransport {
 
     /// Sets the handler for requests that non-members send with [`request_as_guest`]. Without a
     /// handler, these requests get no response.
+    ///
+    /// With TLS, a guest's certificate must be valid for a member's host, have the same common name
+    /// as this node's, or have one of the allowed names.
     #[must_use]
     pub fn with_guest_handler(mut self, handler: RequestHandler) -> Self {
         self.guest_handler = Arc::new(HandlerSlot(handler.into()));
@@ -333,6 +343,11 @@ const CONNECT_TIME: Duration = Duration::from_secs(1);
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(4);
 
 impl Transport for TcpTransport {
+    fn check(&self) -> Result<(), NetError> {
+        let addresses = [std::slice::from_ref(&self.config.listen), &self.listen].concat();
+        PortCheck::default().add(&addresses, &self.config.protection)
+    }
+
     fn start(&self, me: Identity, inbox: Inbox) -> Result<(), NetError> {
         let mut early = self.early.lock();
         if early.is_none() {
@@ -349,7 +364,8 @@ impl Transport for TcpTransport {
         let address = listeners.addresses().next().expect("a port is open");
         let local = LocalNode::new(me, inbox, self.config.clone(), address, runtime);
         let (others, guest_handler) = (self.others.clone(), Arc::clone(&self.guest_handler));
-        let local = Arc::new(LocalNode { guest_handler, security, others, ..local });
+        let hooks = self.hooks.clone();
+        let local = Arc::new(LocalNode { guest_handler, security, others, hooks, ..local });
         // The peer list is set before the first connection is accepted, because it decides which
         // incarnations are admitted.
         self.run(early.take(), Arc::clone(&local));
@@ -371,6 +387,11 @@ impl Transport for TcpTransport {
         } else if let Some(local) = self.running() {
             local.set_peer_list(peer_list);
         }
+    }
+
+    fn set_directory(&self, directory: Arc<dyn Directory>) {
+        // The trait allows one call only, so a later directory is dropped.
+        drop(self.hooks.directory.set(directory));
     }
 
     fn send(&self, envelope: Envelope) -> Result<(), SendError> {
@@ -545,6 +566,8 @@ struct LocalNode {
     /// Carries the requests of an [`RpcTransport`], which has no sockets.
     client: Option<Client>,
     others: OtherAddresses,
+    hooks: CallerHooks,
+    acquaintances: Acquaintances,
 }
 
 /// Counters of connections before or without a successful handshake.
@@ -594,6 +617,8 @@ impl LocalNode {
             security: TransportSecurity::NONE,
             client: None,
             others: OtherAddresses::default(),
+            hooks: CallerHooks::default(),
+            acquaintances: Acquaintances::default(),
         }
     }
 
@@ -624,10 +649,11 @@ impl LocalNode {
         let mut listed = self.peer_list.write();
         let mut peers = self.peers.write();
         let before = std::mem::replace(&mut *listed, peer_list);
-        for node in before.keys().filter(|node| !listed.contains_key(node)) {
-            if let Some(peer) = peers.remove(node) {
+        for (node, last) in before.into_iter().filter(|(node, _)| !listed.contains_key(node)) {
+            if let Some(peer) = peers.remove(&node) {
                 peer.disconnect();
             }
+            self.acquaintances.removed.lock().insert(node, last.address);
         }
         for (node, address) in listed.iter().filter(|(node, _)| **node != self.me.peer.node) {
             self.peer(&mut peers, *node).set_listed_address(address.clone());
@@ -663,10 +689,20 @@ impl LocalNode {
     }
 
     /// Checks the handshake of a connecting node.
-    fn admit(self: &Arc<Self>, hello: &Hello) -> Result<(u8, Arc<Peer>), Refusal> {
-        let peer_list = self.peer_list.read();
-        let version = check_hello(hello, self.me, &peer_list, self.config.strangers)?;
+    async fn admit(
+        self: &Arc<Self>,
+        hello: &Hello,
+        certificate: Option<&CallerCertificate>,
+    ) -> Result<(u8, Arc<Peer>), Refusal> {
         let node = hello.identity.peer.node;
+        let asks_for_addresses = node == PROBE_NODE && hello.to != PROBE_NODE;
+        if asks_for_addresses && certificate.is_none_or(|shown| self.is_ours(shown)) {
+            return Err(tell_addresses(&self.recorded_addresses(hello.to)));
+        }
+        let version = check_hello(hello, self.me, &self.peer_list.read(), self.config.strangers)?;
+        if let Some(certificate) = certificate {
+            self.identify(hello, certificate).await?;
+        }
         if node == GUEST_NODE {
             // The transport keeps nothing of a guest, so that it shows in no list of peers.
             return Ok((version, Arc::new(Peer::new(node, &self.config))));

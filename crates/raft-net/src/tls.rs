@@ -1,8 +1,8 @@
 //! TLS connections: certificates, verification and the handshake.
 //!
 //! * Certificates, keys and CA certificates are files, and are reloaded when they change. New
-//!   connections use the new files; existing connections stay open. If the new files are invalid, a
-//!   warning is logged and the previous ones stay in use.
+//!   connections use the new files; existing connections stay open unless their certificate is
+//!   revoked. If the new files are invalid, a warning is logged and the previous ones stay in use.
 //! * Session resumption is disabled: each connection verifies the certificates against the current
 //!   CA certificates and revocation lists.
 //!
@@ -10,6 +10,7 @@
 //! can use a [`Keyring`] for their own connections.
 
 mod authorities;
+mod caller;
 mod certificate;
 mod der;
 mod ecdsa;
@@ -18,6 +19,7 @@ mod keyring;
 mod names;
 mod pem;
 mod provider;
+mod revocable;
 mod socket;
 mod verify;
 
@@ -52,13 +54,18 @@ pub struct Tls {
     /// A file with certificate revocation lists (CRLs): any number in PEM format, or one in DER
     /// format. The default is none.
     ///
-    /// Revoked certificates are rejected. A CA without a list is treated as having revoked nothing,
-    /// and a list's expiration date is ignored.
+    /// Revoked certificates are rejected, even on open connections. A CA without a list is treated
+    /// as having revoked nothing, and a list's expiration date is ignored.
     pub revocations: Option<PathBuf>,
     /// If this list isn't empty, the remote certificate must have one of these names, on both
-    /// inbound and outbound connections. The default is empty, which accepts every certificate that
-    /// the CA signed.
+    /// inbound and outbound connections. The default is empty.
+    ///
+    /// Between nodes, the list replaces the usual check that a caller's certificate is valid for
+    /// the host at which the membership has that node.
     pub allowed_names: Vec<CertificateName>,
+    /// Whether every certificate that the CA signed may connect as any node, whichever hosts it
+    /// lists. The default is `false`. Prefer [`allowed_names`](Self::allowed_names).
+    pub skips_peer_host_check: bool,
     /// The minimum TLS version. Default 1.2.
     pub version_min: TlsVersion,
     /// The maximum TLS version. Default 1.3.
@@ -88,6 +95,7 @@ impl Tls {
             trust,
             revocations: None,
             allowed_names: Vec::new(),
+            skips_peer_host_check: false,
             version_min: TlsVersion::V1_2,
             version_max: TlsVersion::V1_3,
             protocols: Vec::new(),

@@ -35,6 +35,16 @@ pub trait Transport: Send + Sync + 'static {
         None
     }
 
+    /// Checks whether [`start`](Self::start) can succeed, before the node writes to its storage.
+    /// The default implementation checks nothing.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error that `start` would return, for example because a port is in use.
+    fn check(&self) -> Result<(), NetError> {
+        Ok(())
+    }
+
     /// Starts accepting and opening connections as the node `me`, and delivers events to `inbox`.
     /// This is called once, inside a tokio runtime.
     ///
@@ -49,6 +59,13 @@ pub trait Transport: Send + Sync + 'static {
     /// The transport reconnects to nodes whose address changed, and closes connections to nodes
     /// that were removed. An entry for this node itself is ignored.
     fn set_roster(&self, peer_list: PeerList);
+
+    /// Sets the source of what the node knows about callers that aren't in the peer list. This is
+    /// called once, before [`start`](Self::start).
+    #[doc(hidden)]
+    fn set_directory(&self, directory: Arc<dyn Directory>) {
+        drop(directory);
+    }
 
     /// Queues a message for the node `envelope.message.to`.
     ///
@@ -172,6 +189,16 @@ pub trait Transport: Send + Sync + 'static {
     /// Closes all connections and stops all tasks. Queued messages are dropped, and fetches end
     /// with `Broken`. A stopped transport can't be restarted.
     fn stop(&self);
+}
+
+/// What a node knows beyond its peer list, for checking the certificates of callers.
+#[doc(hidden)]
+pub trait Directory: Send + Sync {
+    /// The recorded address of a node, which may share no group with this one.
+    fn address(&self, node: NodeId) -> Option<String>;
+
+    /// Whether no membership has recorded this node's disk, so that it can't know its cluster.
+    fn is_newcomer(&self) -> bool;
 }
 
 /// The nodes that a transport connects to, with their addresses.

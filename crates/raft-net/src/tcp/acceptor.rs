@@ -28,10 +28,10 @@ use super::peer::Peer;
 use super::probe::PROBE_NODE;
 use super::request;
 use super::snapshot_server::Transfer;
-use crate::Class;
 use crate::frame::{Frame, FrameError, FrameReader, HEADER_BYTES, Kind, put_frame, take_envelope};
 use crate::hello::{Hello, Purpose, Refusal};
 use crate::stats::{Fault, RefusalCount};
+use crate::{CallerCertificate, Class};
 
 /// Maximum number of concurrent handshakes; further connections wait in the kernel's backlog.
 const HANDSHAKES_MAX: usize = 128;
@@ -77,9 +77,9 @@ async fn handshake(
         Ok(stream) => stream,
         Err(error) => return handshake_failed(&local, from, &error),
     };
-    let Some((hello, version, peer)) = accept_hello(&local, &mut stream, from).await else {
-        return;
-    };
+    let certificate = local.security.caller(&stream).await;
+    let accepted = accept_hello(&local, &mut stream, from, certificate.as_ref()).await;
+    let Some((hello, version, peer)) = accepted else { return };
     connected(&local, &hello, &peer);
 
     let sender = hello.identity.peer;
@@ -97,7 +97,8 @@ async fn handshake(
         Purpose::Requests => {
             drop(permit);
             let (requests, responses) = stream.into_split();
-            return request::serve(&local, sender.node, requests, responses, version).await;
+            return request::serve(&local, sender.node, certificate, requests, responses, version)
+                .await;
         }
     };
     let (reads, responses) = stream.into_split();
@@ -137,6 +138,7 @@ pub(super) async fn accept_hello(
     local: &Arc<LocalNode>,
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     from: impl fmt::Display,
+    certificate: Option<&CallerCertificate>,
 ) -> Option<(Hello, u8, Arc<Peer>)> {
     let limit = local.config.handshake_time_max;
     let hello = match read_hello(stream, limit).await {
@@ -146,7 +148,7 @@ pub(super) async fn accept_hello(
             return None;
         }
     };
-    let (version, peer) = match local.admit(&hello) {
+    let (version, peer) = match local.admit(&hello, certificate).await {
         Ok(admitted) => admitted,
         Err(refusal) => {
             record_refusal(local, &hello, from, &refusal);

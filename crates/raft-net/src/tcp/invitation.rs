@@ -69,8 +69,8 @@ async fn wanted_at(
     }
 }
 
-/// Returns the node that this connection is for; `None` if the handshake fails, is a probe, or
-/// comes from another cluster.
+/// Returns the node that this connection is for; `None` if the handshake fails, is a probe,
+/// comes from another cluster, or has a certificate that can't be a node's.
 async fn wanted_by(
     stream: TcpStream,
     security: TransportSecurity,
@@ -78,7 +78,8 @@ async fn wanted_by(
 ) -> Option<NodeId> {
     let mut stream = security.accept(stream, HANDSHAKE_TIME_MAX).await.ok()?;
     let hello = read_hello(&mut stream, HANDSHAKE_TIME_MAX).await.ok()?;
-    (hello.identity.cluster == cluster && hello.to != PROBE_NODE).then_some(hello.to)
+    let is_node = security.caller(&stream).await.is_none_or(|shown| shown.fits(&hello));
+    (is_node && hello.identity.cluster == cluster && hello.to != PROBE_NODE).then_some(hello.to)
 }
 
 /// Concurrent handshakes; further connections wait in the kernel's backlog.

@@ -64,7 +64,7 @@ impl Listeners {
 }
 
 /// The addresses of a name, of which one is bound. Peers may know its IPv4 address alone.
-fn candidates(address: &str) -> io::Result<Vec<SocketAddr>> {
+pub(super) fn candidates(address: &str) -> io::Result<Vec<SocketAddr>> {
     let resolved = address.to_socket_addrs().map_err(|error| {
         if error.kind() == io::ErrorKind::InvalidInput { no_address() } else { error }
     });

@@ -3,6 +3,9 @@
 //! A node that joins a cluster knows addresses, but not the cluster id. The probe sends a hello
 //! with an invalid identity, which is always refused; the refusal contains the identity of the
 //! other node. The other node keeps no state and only writes a debug log line.
+//!
+//! A probe that names a target node asks for that node's recorded addresses, which the refusal then
+//! has as its text. Releases before 0.5 refuse it like any other probe.
 
 use std::io;
 use std::time::Duration;
@@ -11,17 +14,23 @@ use bytes::Buf as _;
 use raft_core::codec::Reader;
 use raft_core::{ClusterId, Identity, Incarnation, NodeId, Peer};
 
+use super::LocalNode;
 use super::dial::{DialError, open};
 use super::handshake::{self, HandshakeError, within};
 use super::names::{LOOKUP_TIME_MAX, resolve};
 use super::peer::PacketSize;
 use super::security::{Protection, TransportSecurity};
 use crate::frame::{Frame, FrameError, Kind};
-use crate::hello::{Hello, Purpose, Refusal, VersionRange, Welcome, take_identity};
+use crate::hello::{
+    Hello, Purpose, Refusal, RefusalCode, TEXT_BYTES_MAX, VersionRange, Welcome, take_identity,
+};
 use crate::{Class, NetError};
 
 /// The invalid node id of a probe, which every node refuses.
 pub(super) const PROBE_NODE: NodeId = NodeId::new(u64::MAX).expect("it is above zero");
+
+/// Marks a refusal whose text is a list of addresses.
+const ADDRESSES: RefusalCode = RefusalCode::Other(8);
 
 /// The reason why a probe failed.
 #[derive(Debug, thiserror::Error)]
@@ -112,9 +121,9 @@ pub async fn probe(
 ) -> Result<Identity, ProbeError> {
     let security = TransportSecurity::open(protection).map_err(ProbeError::Protection)?;
     resolve(address, LOOKUP_TIME_MAX).await.map_err(ProbeError::Connect)?;
-    let answered = match send_probe(address, &security, limit).await {
+    let answered = match send_probe(address, &security, PROBE_NODE, limit).await {
         Err(DialError::Handshake(error)) => match security.plaintext_fallback(&error) {
-            Some(plaintext) => send_probe(address, &plaintext, limit).await,
+            Some(plaintext) => send_probe(address, &plaintext, PROBE_NODE, limit).await,
             None => Err(DialError::Handshake(error)),
         },
         answered => answered,
@@ -122,10 +131,37 @@ pub async fn probe(
     identify(answered?)
 }
 
+/// Asks the member at `address` for its addresses of `node`.
+pub(super) async fn ask_for_addresses(
+    local: &LocalNode,
+    address: &str,
+    node: NodeId,
+) -> Option<Vec<String>> {
+    let limit = local.config.handshake_time_max;
+    let frame = send_probe(address, &local.security, node, limit).await.ok()?;
+    let refusal = Refusal::decode(frame.body.clone()).ok()?;
+    let is_member = identify(frame).ok()?.cluster == local.me.cluster;
+    (is_member && refusal.code == ADDRESSES)
+        .then(|| refusal.sentence.split_whitespace().map(str::to_owned).collect())
+}
+
+/// The response to [`ask_for_addresses`].
+pub(super) fn tell_addresses(addresses: &[String]) -> Refusal {
+    let mut sentence = String::new();
+    for address in addresses {
+        // A truncated address would name another host.
+        if sentence.len() + address.len() < TEXT_BYTES_MAX {
+            sentence.extend([address, " "]);
+        }
+    }
+    Refusal { code: ADDRESSES, sentence }
+}
+
 /// Sends the hello of a probe and returns the answer.
 async fn send_probe(
     address: &str,
     security: &TransportSecurity,
+    to: NodeId,
     limit: Duration,
 ) -> Result<Frame, DialError> {
     let mut stream = open(security, address, PacketSize::Large, limit).await?;
@@ -133,7 +169,7 @@ async fn send_probe(
     let hello = Hello {
         versions: VersionRange::SPOKEN,
         identity: Identity { cluster: ClusterId::new(u128::MAX), peer },
-        to: PROBE_NODE,
+        to,
         purpose: Purpose::Messages(Class::Control),
         address: String::new(),
         application_version: 0,

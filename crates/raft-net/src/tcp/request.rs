@@ -15,10 +15,10 @@ use super::handshake::write;
 use super::peer::DialAddress;
 use super::rpc::Connection;
 use super::security::Socket;
-use crate::RequestError;
 use crate::frame::{FrameReader, Kind, put_frame};
 use crate::hello::Purpose;
 use crate::request::REQUEST_BYTES_MAX;
+use crate::{CallerCertificate, RequestError};
 
 /// Maximum number of requests that are handled at the same time.
 pub(super) const REQUESTS_MAX: usize = 16;
@@ -62,13 +62,18 @@ pub(super) async fn exchange(stream: Socket, version: u8, request: &[u8]) -> io:
 pub(super) async fn serve(
     local: &LocalNode,
     from: NodeId,
+    certificate: Option<CallerCertificate>,
     requests: impl AsyncRead + Unpin,
     mut responses: impl AsyncWrite + Unpin,
     version: u8,
 ) {
     let Ok(_permit) = local.request_permits.try_acquire() else { return };
-    let handler = if from == GUEST_NODE { &*local.guest_handler } else { &local.request_handler };
-    let Some(handler) = handler.0.get() else { return };
+    let handler = if from == GUEST_NODE {
+        local.handler_for_guest(certificate)
+    } else {
+        local.request_handler.0.get().cloned()
+    };
+    let Some(handler) = handler else { return };
     // A member's request may carry a command, which can be as large as in any other message.
     let bytes_max = if from == GUEST_NODE { 0 } else { local.config.frame_bytes_max };
     let mut requests = FrameReader::new(requests, version, bytes_max.max(REQUEST_BYTES_MAX));

@@ -239,7 +239,7 @@ impl RpcServer {
 
 /// Reads a request and writes its answer, as on a connection.
 async fn respond(local: &Arc<LocalNode>, mut request: &[u8], answer: &mut Vec<u8>) {
-    let accepted = accept_hello(local, &mut join(&mut request, &mut *answer), "rpc").await;
+    let accepted = accept_hello(local, &mut join(&mut request, &mut *answer), "rpc", None).await;
     let Some((hello, version, peer)) = accepted else { return };
     let Some((number, rest)) = request.split_first_chunk() else { return };
     let (local, sender) = (Arc::clone(local), hello.identity.peer);
@@ -249,7 +249,7 @@ async fn respond(local: &Arc<LocalNode>, mut request: &[u8], answer: &mut Vec<u8
             return Transfer { local, peer, sender, version }.run(rest, answer, None).await;
         }
         Purpose::Requests => {
-            return request::serve(&local, hello.identity.peer.node, rest, answer, version).await;
+            return request::serve(&local, sender.node, None, rest, answer, version).await;
         }
     };
     let number = RequestNumber(u64::from_le_bytes(*number));

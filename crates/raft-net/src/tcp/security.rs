@@ -21,9 +21,9 @@ use super::handshake::HandshakeError;
 use super::handshake::TLS_HANDSHAKE;
 #[cfg(feature = "tls")]
 use super::warn_limiter::WarnLimiter;
-use crate::NetError;
 #[cfg(feature = "tls")]
 use crate::tls::{Keyring, Tls, TlsError, TlsIdentity};
+use crate::{CallerCertificate, NetError};
 
 /// How connections between nodes are secured. All nodes in a cluster need the same setting.
 ///
@@ -138,6 +138,17 @@ impl TransportSecurity {
         }
         let _ = limit;
         Ok(Socket::from(stream))
+    }
+
+    /// The certificate of a node that has connected, unless it needs no further check.
+    pub(super) async fn caller(&self, socket: &Socket) -> Option<CallerCertificate> {
+        #[cfg(feature = "tls")]
+        if let Some(keyring) = self.outbound.as_ref().filter(|it| it.checks_peer_hosts()) {
+            let own = keyring.own_certificate().await;
+            return Some(CallerCertificate::new(socket.client_certificate()?, &own));
+        }
+        let _ = (self, socket);
+        None
     }
 
     /// Does the TLS handshake of an outbound connection, if configured.

@@ -1,6 +1,7 @@
 //! Loads certificates and keys, reloads them when the files change, and does TLS handshakes.
 //!
-//! The files are checked when a connection is made, at most once per second.
+//! The files are checked at most once per second: when a connection is made, and while a connection
+//! is open that a revocation list could end.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,15 +20,16 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, InconsistentKeys, ServerConfig, SupportedProtocolVersion};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{info, warn};
 use webpki::{CertRevocationList, OwnedCertRevocationList};
 
-use super::authorities::{Authorities, Read, end_of};
+use super::authorities::{Authorities, Purpose, Read, end_of};
 use super::certificate::parse;
 use super::names::common_name;
 use super::pem::{KEY, items};
 use super::provider::provider;
+use super::revocable::Revocable;
 use super::verify::Verifier;
 use super::{KeyringError, Socket, Tls, TlsError, TlsIdentity, TlsVersion, Trust};
 use crate::lock::Mutex;
@@ -54,6 +56,9 @@ struct TlsConfigs {
     /// `None` without an identity.
     accept: Option<TlsAcceptor>,
     dial: TlsConnector,
+    verifier: Arc<Verifier>,
+    /// The certificate that this side presents; empty without an identity.
+    own: Arc<[u8]>,
 }
 
 impl fmt::Debug for Keyring {
@@ -88,9 +93,10 @@ impl Keyring {
         limit: Duration,
     ) -> Result<Socket, TlsError> {
         let handshake = async {
-            let acceptor = self.configs().await.accept.ok_or(TlsError::NoIdentity)?;
-            let accepted = acceptor.accept(stream).await.map_err(TlsError::from_handshake)?;
-            Ok(Socket::tls(accepted))
+            let TlsConfigs { accept, verifier, .. } = self.configs().await;
+            let accepted = accept.ok_or(TlsError::NoIdentity)?.accept(Revocable::new(stream)).await;
+            let accepted = accepted.map_err(TlsError::from_handshake)?;
+            Ok(self.socket(accepted.into(), verifier, Purpose::Client))
         };
         timeout(limit, handshake).await.unwrap_or(Err(TlsError::Silent(limit)))
     }
@@ -109,15 +115,44 @@ impl Keyring {
         stream: TcpStream,
         limit: Duration,
     ) -> Result<Socket, TlsError> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let host = bare.unwrap_or(host).to_owned();
-        let name = ServerName::try_from(host.clone()).map_err(|_| TlsError::Name { host })?;
+        let name = server_name(address)?;
         let handshake = async {
-            let connected = self.configs().await.dial.connect(name, stream).await;
-            Ok(Socket::tls(connected.map_err(TlsError::from_handshake)?))
+            let TlsConfigs { dial, verifier, .. } = self.configs().await;
+            let connected = dial.connect(name, Revocable::new(stream)).await;
+            let connected = connected.map_err(TlsError::from_handshake)?;
+            Ok(self.socket(connected.into(), verifier, Purpose::Server))
         };
         timeout(limit, handshake).await.unwrap_or(Err(TlsError::Silent(limit)))
+    }
+
+    /// Wraps a stream whose remote certificate `verifier` has accepted for this purpose.
+    fn socket(
+        self: &Arc<Self>,
+        stream: TlsStream<Revocable>,
+        verifier: Arc<Verifier>,
+        purpose: Purpose,
+    ) -> Socket {
+        let (below, session) = stream.get_ref();
+        if let Some(chain) = session.peer_certificates().filter(|_| self.tls.revocations.is_some())
+        {
+            below.watch(Arc::clone(self), verifier, chain.to_vec(), purpose);
+        }
+        Socket::tls(stream)
+    }
+
+    /// The verifier for the current files.
+    pub(super) async fn verifier(self: &Arc<Self>) -> Arc<Verifier> {
+        self.configs().await.verifier
+    }
+
+    /// Whether a caller's certificate has to identify it as a particular node.
+    pub(crate) fn checks_peer_hosts(&self) -> bool {
+        self.tls.allowed_names.is_empty() && !self.tls.skips_peer_host_check
+    }
+
+    /// The certificate that this side presents now.
+    pub(crate) async fn own_certificate(self: &Arc<Self>) -> Arc<[u8]> {
+        self.configs().await.own
     }
 
     /// The configuration for a new connection. Checks the files first if the interval has passed.
@@ -182,8 +217,16 @@ impl Keyring {
     }
 }
 
+/// The host of `address` (`host:port`), as certificates name it.
+pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, TlsError> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let host = bare.unwrap_or(host).to_owned();
+    ServerName::try_from(host.clone()).map_err(|_| TlsError::Name { host })
+}
+
 /// Minimum interval between two checks of the files.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The content of the files.
 #[derive(Default, PartialEq, Eq)]
@@ -258,10 +301,12 @@ fn build_configs(tls: &Tls, files: &Files) -> Result<TlsConfigs, KeyringError> {
         .map_err(unusable)?
         .dangerous()
         .with_custom_certificate_verifier(verifier.clone());
-    let (mut client, server) = if let Some(identity) = &tls.identity {
-        let shown = Arc::new(SingleCertAndKey::from(certified_key(identity, files, &provider)?));
+    let (mut client, server, own) = if let Some(identity) = &tls.identity {
+        let key = certified_key(identity, files, &provider)?;
+        let own = Arc::from(&*key.cert[0]);
+        let shown = Arc::new(SingleCertAndKey::from(key));
         let clients: Arc<dyn ClientCertVerifier> = match tls.trust {
-            Trust::SignedBy(_) => verifier,
+            Trust::SignedBy(_) => verifier.clone(),
             Trust::Anybody => WebPkiClientVerifier::no_client_auth(),
         };
         let server = ServerConfig::builder_with_provider(provider)
@@ -269,9 +314,9 @@ fn build_configs(tls: &Tls, files: &Files) -> Result<TlsConfigs, KeyringError> {
             .map_err(unusable)?
             .with_client_cert_verifier(clients)
             .with_cert_resolver(shown.clone());
-        (client.with_client_cert_resolver(shown), Some(server))
+        (client.with_client_cert_resolver(shown), Some(server), own)
     } else {
-        (client.with_no_client_auth(), None)
+        (client.with_no_client_auth(), None, Arc::default())
     };
     // A resumed session would skip the verification of certificates.
     client.resumption = Resumption::disabled();
@@ -282,7 +327,7 @@ fn build_configs(tls: &Tls, files: &Files) -> Result<TlsConfigs, KeyringError> {
         server.alpn_protocols = protocols;
         TlsAcceptor::from(Arc::new(server))
     });
-    Ok(TlsConfigs { accept, dial: TlsConnector::from(Arc::new(client)) })
+    Ok(TlsConfigs { accept, dial: TlsConnector::from(Arc::new(client)), verifier, own })
 }
 
 /// The certificate of this end with its key.

@@ -13,6 +13,7 @@ use tokio_rustls::TlsStream;
 
 use super::TlsError;
 use super::names::{common_name, texts};
+use super::revocable::Revocable;
 
 /// A stream, or a half of one, with or without TLS.
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub(crate) enum MaybeTls<P, T> {
     Tls(T),
 }
 
-type Encrypted = TlsStream<TcpStream>;
+type Encrypted = TlsStream<Revocable>;
 
 /// The receiving half.
 pub(crate) type ReadHalf = MaybeTls<OwnedReadHalf, tokio::io::ReadHalf<Encrypted>>;
@@ -35,23 +36,27 @@ pub(crate) type WriteHalf = MaybeTls<OwnedWriteHalf, tokio::io::WriteHalf<Encryp
 pub struct Socket(MaybeTls<TcpStream, Box<Encrypted>>);
 
 impl Socket {
-    pub(super) fn tls(stream: impl Into<Encrypted>) -> Self {
-        Self(MaybeTls::Tls(Box::new(stream.into())))
+    pub(super) fn tls(stream: Encrypted) -> Self {
+        Self(MaybeTls::Tls(Box::new(stream)))
     }
 
     /// Returns the common name in the client's verified certificate. Returns `None` on the client
-    /// side, or if no client certificate was required.
+    /// side, if no client certificate was required, or if the certificate has no common name.
     pub fn client_name(&self) -> Option<String> {
-        common_name(self.client_certificate()?)
+        common_name(self.client_certificate()?).filter(|name| !name.is_empty())
     }
 
     /// Like [`client_name`](Self::client_name), or else the first host or URI of the certificate.
+    ///
+    /// Applications take `None` for a caller without a certificate, whom they may trust because it
+    /// can only come from this machine. So a certificate always has a name.
     pub(crate) fn any_client_name(&self) -> Option<String> {
-        let other = || Some(texts(self.client_certificate()?).next()?.to_owned());
-        self.client_name().filter(|name| !name.is_empty()).or_else(other)
+        let certificate = self.client_certificate()?;
+        let other = || texts(certificate).find(|text| !text.is_empty()).unwrap_or("(unnamed)");
+        Some(self.client_name().unwrap_or_else(|| other().to_owned()))
     }
 
-    fn client_certificate(&self) -> Option<&[u8]> {
+    pub(crate) fn client_certificate(&self) -> Option<&[u8]> {
         let MaybeTls::Tls(stream) = &self.0 else { return None };
         let TlsStream::Server(stream) = &**stream else { return None };
         Some(stream.get_ref().1.peer_certificates()?.first()?)
@@ -79,7 +84,7 @@ impl Socket {
     pub(crate) fn tcp(&self) -> &TcpStream {
         match &self.0 {
             MaybeTls::Plain(stream) => stream,
-            MaybeTls::Tls(stream) => stream.get_ref().0,
+            MaybeTls::Tls(stream) => &stream.get_ref().0.stream,
         }
     }
 

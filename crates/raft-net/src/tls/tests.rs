@@ -177,6 +177,31 @@ async fn a_certificate_that_was_taken_back_opens_no_door() {
     );
 }
 
+#[tokio::test]
+async fn revoking_a_certificate_ends_its_open_connections_and_no_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let (authority, list) = (Authority::new(dir.path(), "ca"), dir.path().join("crl.pem"));
+    fs::write(&list, authority.revoke(&[]).pem().unwrap()).unwrap();
+    let [checking, good, bad] = [1_u64, 2, 3].map(|serial| {
+        let tls = authority.tls(&serial.to_string(), |it| it.serial_number = Some(serial.into()));
+        Keyring::open(Tls { revocations: (serial == 1).then(|| list.clone()), ..tls }).unwrap()
+    });
+    let mut kept = connect(&good, &checking).await.unwrap();
+    let [_client, accepted] = connect(&bad, &checking).await.unwrap();
+    let [dialled, _server] = connect(&checking, &bad).await.unwrap();
+    fs::write(&list, authority.revoke(&[3]).pem().unwrap()).unwrap();
+    tokio::time::pause();
+    for mut socket in [accepted, dialled] {
+        let error = loop {
+            if let Ok(read) = tokio::time::timeout(Duration::from_secs(1), socket.read_u8()).await {
+                break read.unwrap_err();
+            }
+        };
+        assert!(error.to_string().contains("the certificate is revoked"), "{error}");
+    }
+    exchange(&mut kept).await;
+}
+
 /// A node in transition from plaintext to TLS accepts and reaches both kinds of nodes, and uses TLS
 /// with a node that supports it.
 #[tokio::test]

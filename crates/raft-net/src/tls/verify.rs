@@ -28,6 +28,13 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
+    /// Whether a certificate in this chain, which starts with the remote side's own, is revoked.
+    pub(super) fn has_revoked(&self, chain: &[CertificateDer<'_>], purpose: Purpose) -> bool {
+        let Some((shown, others)) = chain.split_first() else { return false };
+        let checked = self.check(shown, others, VerifyContext { now: UnixTime::now(), purpose });
+        checked == Err(Error::InvalidCertificate(CertificateError::Revoked))
+    }
+
     fn check(
         &self,
         shown: &CertificateDer<'_>,
@@ -56,12 +63,16 @@ fn has_name(certificate: &CertificateDer<'_>, name: &CertificateName) -> bool {
     match name {
         CertificateName::Common(name) => common_name(certificate).as_ref() == Some(name),
         CertificateName::Alternative(name) => match ServerName::try_from(name.as_str()) {
-            Ok(host) => ParsedCertificate::try_from(Read::from(certificate).certificate())
-                .is_ok_and(|certificate| verify_server_name(&certificate, &host).is_ok()),
+            Ok(host) => is_valid_for(certificate, &host),
             // A URI or a wildcard, which must match literally.
             Err(_) => texts(certificate).any(|text| text == name),
         },
     }
+}
+
+pub(super) fn is_valid_for(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> bool {
+    ParsedCertificate::try_from(Read::from(certificate).certificate())
+        .is_ok_and(|certificate| verify_server_name(&certificate, host).is_ok())
 }
 
 impl ServerCertVerifier for Verifier {

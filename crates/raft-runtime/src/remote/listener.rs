@@ -49,7 +49,8 @@ pub struct Listener {
 #[non_exhaustive]
 pub struct Caller {
     /// The common name in the client's verified certificate. If the certificate has no common name,
-    /// this is its first host name or URI. It's `None` if the client has no certificate.
+    /// this is its first host name or URI, or else `(unnamed)`. It's `None` only if the client has
+    /// no certificate.
     pub name: Option<String>,
     /// The client's network address.
     pub address: SocketAddr,
