@@ -26,11 +26,59 @@ pub struct Ports {
     pub peers: Protection,
     /// TLS for this member's connections to other members' client ports, which it uses to forward
     /// requests to the leader.
-    pub others: Tls,
+    pub others: MemberClient,
     /// Certificates that this member generates before it starts.
     pub self_signed: Vec<SelfSigned>,
     /// The allowed cipher suites for TLS 1.2; empty for all.
     pub cipher_suites: Vec<String>,
+}
+
+/// How this member connects to the client ports of other members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberClient {
+    /// The settings for `https` URLs.
+    pub tls: Tls,
+    /// Which `http` URLs may be used. These connections carry the tokens of this member's clients,
+    /// so they are never less protected than its own client ports.
+    pub plaintext: PlaintextReach,
+}
+
+impl From<&Self> for MemberClient {
+    fn from(client: &Self) -> Self {
+        client.clone()
+    }
+}
+
+impl From<&Tls> for MemberClient {
+    /// A client that uses TLS for every connection.
+    fn from(tls: &Tls) -> Self {
+        Self { tls: tls.clone(), plaintext: PlaintextReach::Nowhere }
+    }
+}
+
+/// How far a member's client traffic may travel without TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlaintextReach {
+    /// The member has TLS, and no `http` client URL.
+    Nowhere,
+    /// The member has TLS, and `http` client URLs only on loopback addresses.
+    ThisMachine,
+    /// The member has no TLS, or also serves other machines in plaintext.
+    Anywhere,
+}
+
+impl PlaintextReach {
+    /// The reach of a member that listens for clients at these URLs.
+    fn of(urls: &[Url]) -> Self {
+        let plain: Vec<_> = urls.iter().filter(|url| url.scheme() == Scheme::Http).collect();
+        if plain.len() == urls.len() || plain.iter().any(|url| !url.is_local()) {
+            Self::Anywhere
+        } else if plain.is_empty() {
+            Self::Nowhere
+        } else {
+            Self::ThisMachine
+        }
+    }
 }
 
 impl Ports {
@@ -50,7 +98,7 @@ impl Ports {
     /// The settings for each certificate that this member presents, without duplicates.
     pub(crate) fn in_use(&self) -> Vec<Tls> {
         // `others` itself may trust the operating system's CAs, which aren't this member's concern.
-        let identity = self.others.identity.clone();
+        let identity = self.others.tls.identity.clone();
         let to_client_ports = self.clients.clone().map(|tls| Tls { identity, ..tls });
         let peers = [self.peers.tls().cloned(), self.peers.outbound_tls()];
         let all = [self.clients.clone(), to_client_ports].into_iter().chain(peers);
@@ -59,7 +107,7 @@ impl Ports {
         all
     }
 
-    /// Whether the peer port accepts the certificates of clients. The files are read each time,
+    /// Whether the peer port trusts the CA of the clients. The files are read each time,
     /// because they may be replaced while the member runs.
     pub(crate) fn takes_clients_for_peers(&self) -> Result<bool, KeyringError> {
         match (self.peers.tls(), &self.clients) {
@@ -70,12 +118,13 @@ impl Ports {
         }
     }
 
-    /// The warning of that. An unreadable file is reported when its port is opened.
+    /// Warns if the operator has turned off the only check that tells such a client from a member.
+    /// An unreadable file is reported when its port is opened.
     pub(crate) fn shared_ca_warning(&self) -> Option<String> {
-        self.takes_clients_for_peers().unwrap_or_default().then(|| {
-            "clients and peers share a CA, so any client can impersonate a member and read all \
-             keys; use a separate CA for peers, or set --peer-cert-allowed-cn to a name that no \
-             client has"
+        let skips_check = self.peers.tls().is_some_and(|tls| tls.skips_peer_host_check);
+        (skips_check && self.takes_clients_for_peers().unwrap_or_default()).then(|| {
+            "clients and peers share a CA, so --peer-skip-client-san-verification lets any client \
+             impersonate a member; use --peer-cert-allowed-cn instead"
                 .to_owned()
         })
     }
@@ -143,8 +192,23 @@ pub(super) const VALIDITY_YEARS_MAX: u32 = 100;
 /// The flag that also accepts plaintext, while a running cluster changes to TLS or back.
 const TRANSITION: &str = "peer-tls-transition";
 
-/// Reads all flags about TLS. `clients` and `peers` are the URLs to listen on.
-pub(super) fn read(parsed: &mut Parsed, data_dir: &Path, clients: &[Url], peers: &[Url]) -> Ports {
+/// etcd skips the check of a caller's source address. We skip that of its recorded host.
+const SKIP_HOST_CHECK: &str = "peer-skip-client-san-verification";
+
+/// Reads all flags about TLS. The lists have the URLs to listen on.
+pub(super) fn read(
+    parsed: &mut Parsed,
+    data_dir: &Path,
+    clients: &[Url],
+    metrics: &[Url],
+    peers: &[Url],
+) -> Ports {
+    // As with etcd, metrics ports use the certificate of the client ports. A `unix://` socket needs
+    // none.
+    let [clients, metrics] = [clients, metrics].map(|urls| {
+        urls.iter().filter(|url| url.scheme() != Scheme::Unix).cloned().collect::<Vec<_>>()
+    });
+    let plaintext = PlaintextReach::of(&clients);
     let version_min = version(parsed, "tls-min-version").unwrap_or(TlsVersion::V1_2);
     let version_max = version(parsed, "tls-max-version").unwrap_or(TlsVersion::V1_3);
     if version_min > version_max {
@@ -156,12 +220,12 @@ pub(super) fn read(parsed: &mut Parsed, data_dir: &Path, clients: &[Url], peers:
     let years = parsed.number(flag("self-signed-cert-validity"), 1, (0, VALIDITY_YEARS_MAX)).max(1);
     let versions = (version_min, version_max);
     let mut reader = Reader { parsed, data_dir, versions, years, self_signed: Vec::new() };
-    let clients = reader.port(&CLIENTS, clients);
+    let clients = reader.port(&CLIENTS, &[clients, metrics].concat());
     let peers = reader.port(&PEERS, peers);
     let peers = reader.protection(peers);
-    let (others, self_signed) = (reader.others(clients.as_ref()), reader.self_signed);
+    let (tls, self_signed) = (reader.others(clients.as_ref()), reader.self_signed);
     Ports {
-        others,
+        others: MemberClient { tls, plaintext },
         clients,
         client_cert_auth: parsed.is_on(CLIENTS.auth),
         peers,
@@ -219,6 +283,7 @@ impl Reader<'_> {
             trust,
             revocations,
             allowed_names,
+            skips_peer_host_check: names.is_mutual && self.parsed.is_on(SKIP_HOST_CHECK),
             version_min,
             version_max,
             protocols,

@@ -10,6 +10,9 @@
 //!    even if they need `n3` for a quorum.
 //! 3. The leader writes the new address into the membership.
 //!
+//! With TLS, the report is heard only if `n3`'s certificate identifies it: by a host that the
+//! others know, or by its name (see `self_join.rs`). Otherwise it takes a `member update`.
+//!
 //! The last step needs `--initial-advertise-peer-urls`. Without that flag the new address is only a
 //! guess, which is good enough to reconnect but not to record. Nothing changes while the recorded
 //! address still leads to the member, so an outdated flag doesn't undo a `member update`.
@@ -43,12 +46,12 @@ const ROUNDS_BEFORE_WARNING: usize = 3;
 #[prost(prost_path = "prost")]
 pub(super) struct Report {
     #[prost(uint64, tag = "1")]
-    id: u64,
+    pub(super) id: u64,
     /// The random number of the member's process, which tells it from a copy.
     #[prost(uint64, tag = "2")]
     process: u64,
     #[prost(string, repeated, tag = "3")]
-    peer_urls: Vec<String>,
+    pub(super) peer_urls: Vec<String>,
     /// Whether the operator has stated these URLs. Otherwise they are guesses.
     #[prost(bool, tag = "4")]
     is_stated: bool,

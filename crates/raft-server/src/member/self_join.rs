@@ -2,6 +2,9 @@
 //!
 //! * It proves that it belongs by `--join-secret` if the cluster has one, and otherwise by the peer
 //!   certificate with which it has connected, unless clients have such certificates too.
+//! * A *stranger* is a caller whose certificate is valid for no host that this member knows. It may
+//!   be any application with a certificate from the peer CA, so it can only ask about a member at
+//!   one of its own hosts.
 //! * It is refused if it was removed. The announcement of a member outlasts its removal, and the
 //!   cluster removes no member by itself, so the replicated state knows all who were sent away.
 //!   `raftctl member retire` marks the announcement so that the member may return.
@@ -19,8 +22,8 @@ use raft_api::prost::{self, Message};
 use raft_api::tonic::Status;
 use raft_runtime::start::CallerData;
 use raft_runtime::{
-    Change, ChangeRequest, ClusterId, EntryId, Identity, Membership, NodeId, Promotion, Trouble,
-    request_as_guest,
+    CallerCertificate, Change, ChangeRequest, ClusterId, EntryId, Identity, Membership, NodeId,
+    Promotion, Trouble, request_as_guest,
 };
 use raft_service::backups::driver::PeerReport;
 use tokio::time::{sleep, timeout};
@@ -115,6 +118,30 @@ impl Request {
     /// Another cluster may still list the address of an empty member, which is no reason to wait.
     const fn is_worth_a_survey(&self, has_token: bool) -> bool {
         self.is_lookup && (has_token || !self.has_data)
+    }
+
+    /// Checks that a stranger with this certificate may send this request.
+    fn check_stranger(&self, certificate: &CallerCertificate) -> Result<(), String> {
+        let urls = self.moved.as_ref().map_or(&self.member.peer_urls, |report| &report.peer_urls);
+        let fits = |url: &String| {
+            Url::parse(url).is_ok_and(|url| certificate.fits_node_at(&url.authority()))
+        };
+        if !urls.iter().any(fits) {
+            return Err(format!(
+                "{certificate:?} is not a peer certificate for {}; issue one for that host, or \
+                 list the members' names in --peer-cert-allowed-cn",
+                urls.join(",")
+            ));
+        }
+        // Anyone can learn a member's disk ID with a probe, so that alone can't justify a move.
+        match self.moved.as_ref().and_then(|report| NodeId::new(report.id)) {
+            Some(node) if !certificate.is_named_like(node) => Err(format!(
+                "{certificate:?} has neither the host nor the name of member {0:x}; if that member \
+                 has moved, run raftctl member update {0:x} on another member",
+                node.get()
+            )),
+            Some(_) | None => Ok(()),
+        }
     }
 
     fn lookup(config: &Config) -> Self {
@@ -247,22 +274,40 @@ pub(super) const NOT_RUNNING: &str = "a member is starting or stopping";
 /// The member that answers requests. The transport needs its handler before the member exists.
 pub(crate) type Doorkeeper = Arc<OnceLock<Weak<Member>>>;
 
-/// Answers the request of a new member, or of one with damaged values.
-pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
+/// Answers the request of a new member, or of one with damaged values. `stranger` is the
+/// caller's certificate, unless the transport has identified the caller.
+pub(super) async fn answer(
+    doorkeeper: Doorkeeper,
+    request: Bytes,
+    stranger: Option<CallerCertificate>,
+) -> Bytes {
     let refused = |refusal| Answer { refusal, ..Answer::default() };
     let Some(member) = doorkeeper.get().and_then(Weak::upgrade) else {
         return refused(NOT_RUNNING.to_owned()).encode_to_vec().into();
     };
-    if let Some(wanted) = peers::Request::decode(&*request).ok().filter(|it| !it.pieces.is_empty())
-    {
+    let wanted = peers::Request::decode(&*request).ok().filter(|it| !it.pieces.is_empty());
+    if let Some(wanted) = wanted.filter(|_| stranger.is_none()) {
         return peers::answer(&member, wanted).await;
     }
-    let answer = match Request::decode(request) {
+    let request = Request::decode(request).map_err(|it| format!("the request is malformed: {it}"));
+    if let Some(certificate) = &stranger {
+        let checked = request.as_ref().map_err(String::clone);
+        if let Err(refusal) = checked.and_then(|request| request.check_stranger(certificate)) {
+            // Lookups come all the time, and the caller's next step is refused with a message too.
+            if request.is_ok_and(|request| !request.is_lookup || request.moved.is_some()) {
+                member.decisions.record(format!("refusing a request on the peer port: {refusal}"));
+            }
+            // Without a process number, the caller doesn't take this for a different token.
+            let is_empty = member.is_empty();
+            return Answer { is_empty, ..refused(refusal) }.encode_to_vec().into();
+        }
+    }
+    let answer = match request {
         Ok(Request { moved: Some(report), .. }) if !member.is_empty() => {
             Answer { finding: Some(member.consider_move(&report).await), ..Answer::default() }
         }
-        Ok(request) => member.admit(&request).await.unwrap_or_else(refused),
-        Err(error) => refused(format!("the request is malformed: {error}")),
+        Ok(request) => member.admit(&request, stranger.as_ref()).await.unwrap_or_else(refused),
+        Err(refusal) => refused(refusal),
     };
     let (is_empty, process) = (member.is_empty(), member.process.number);
     let membership = member.raft.metrics().status().membership;
@@ -270,7 +315,7 @@ pub(super) async fn answer(doorkeeper: Doorkeeper, request: Bytes) -> Bytes {
     let has_leader = member.raft.leader().is_some();
     let mut found = member.process.suspects();
     found.retain(|_| membership.id() == EntryId::ZERO);
-    let backups = Some(PeerReport::of(&*member));
+    let backups = stranger.is_none().then(|| PeerReport::of(&*member));
     Answer { is_empty, process, has_leader, voters, found, backups, ..answer }
         .encode_to_vec()
         .into()
@@ -283,7 +328,11 @@ impl Member {
     }
 
     /// Adds a member, unless it is one. Returns its id.
-    async fn admit(&self, request: &Request) -> Result<Answer, String> {
+    async fn admit(
+        &self,
+        request: &Request,
+        stranger: Option<&CallerCertificate>,
+    ) -> Result<Answer, String> {
         let new = &request.member;
         let urls: Result<Vec<Url>, _> = new.peer_urls.iter().map(|url| Url::parse(url)).collect();
         let urls = urls?;
@@ -312,7 +361,8 @@ impl Member {
             return Ok(answer);
         }
         let (name, peer_urls) = (&new.name, new.peer_urls.join(","));
-        let proof = rules.check_proof(request).inspect_err(|cause| {
+        let has_other_issuer = stranger.is_some_and(|shown| !shown.has_own_issuer());
+        let proof = rules.check_proof(request, has_other_issuer).inspect_err(|cause| {
             self.decisions.record(format!("not adding a member at {first}: {cause}"));
         })?;
         let failed = |error: &dyn std::fmt::Display| {

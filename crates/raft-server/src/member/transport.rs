@@ -42,10 +42,15 @@ pub(crate) fn transport(
     let initial: BTreeMap<u64, Vec<String>> =
         ids.zip(config.initial_cluster.values().map(|urls| addresses(urls))).collect();
     let moves = Arc::clone(&process);
+    let for_strangers = Arc::clone(&doorkeeper);
     transport
         .with_guest_handler(Arc::new(move |request| {
-            Box::pin(answer(Arc::clone(&doorkeeper), request))
+            Box::pin(answer(Arc::clone(&doorkeeper), request, None))
         }))
+        .with_stranger_handler(move |request, certificate| {
+            Box::pin(answer(Arc::clone(&for_strangers), request, Some(certificate)))
+        })
+        .with_allowed_names_setting("--peer-cert-allowed-cn")
         .with_refused_callers(move |address| match address {
             Some(address) => process.start.lock().handle_call(address, CallerData::Unknown),
             None => process.start.lock().handle_failed_handshake(process.age()),

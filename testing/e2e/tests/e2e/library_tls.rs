@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 
 use raft_runtime::remote::{Action, Caller, Client, Listener, Queries};
 use raft_runtime::{
-    Consistency, GroupId, MemoryStorage, Protection, Raft, RaftConfig, Replicated, State,
-    TcpConfig, TcpTransport, Tls, probe,
+    Consistency, GroupId, MemoryStorage, Protection, Raft, RaftConfig, RefusalCode, Replicated,
+    State, TcpConfig, TcpTransport, Tls, probe,
 };
-use raft_tests::Ports;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use raft_tests::{Ports, eventually};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
+};
 
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Counter(u64);
@@ -48,6 +50,11 @@ impl Authority {
     pub(crate) fn tls(&self, name: &str, trusted: &Self) -> Tls {
         let mut params = CertificateParams::new(["127.0.0.1".into(), name.into()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
+        self.sign(name, &params, trusted)
+    }
+
+    /// Signs any certificate, and stores it in files of this name.
+    pub(crate) fn sign(&self, name: &str, params: &CertificateParams, trusted: &Self) -> Tls {
         let [certificate, key] =
             ["crt", "key"].map(|it| self.1.with_extension(format!("{name}.{it}")));
         let pair = KeyPair::generate().unwrap();
@@ -96,6 +103,69 @@ async fn a_client_has_the_rights_of_its_name_and_is_refused_at_the_peer_port() {
     let error = as_peer(clients.tls("ada", &peers)).await.unwrap_err().to_string();
     assert!(error.contains("certificate"), "{error}");
     node.raft().shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_without_a_name_does_not_pass_for_a_plaintext_caller() {
+    let dir = tempfile::tempdir().unwrap();
+    let [peers, clients] = ["peers", "clients"].map(|it| Authority::new(dir.path(), it, None));
+    let node = start("127.0.0.1:0", peers.tls("node", &peers));
+    let allows = |caller: &Caller, _, action| {
+        action == Action::Query || caller.name.as_deref().is_none_or(|name| name == "checkout")
+    };
+    let port = node.serve_clients(listener(peers.tls("front", &clients)), allows).unwrap();
+    for (field, text) in [(DnType::OrganizationName, "reports"), (DnType::CommonName, "")] {
+        let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(field, text);
+        let tls = Protection::Tls(clients.sign("nameless", &params, &peers));
+        let client = Client::connect_with([port], tls).await.unwrap();
+        let group = client.group::<Counter>(GroupId::ZERO);
+        assert_eq!(
+            group.propose(1).await.unwrap_err().to_string(),
+            "not applied: (unnamed) does not have the Propose permission in group 0"
+        );
+        assert_eq!(group.query(Consistency::Linearizable, ()).await, Ok(0));
+    }
+    node.raft().shutdown().await;
+}
+
+/// Node 2 has a certificate of its own, for `localhost`, and node 1 hasn't heard of it.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_node_is_accepted_only_by_a_node_that_is_no_member_yet() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::lease());
+    let root = Authority::new(dir.path(), "root", None);
+    let mut params = CertificateParams::new(["localhost".into()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, "second");
+    let run = |config, tls, listen: &str, advertise: &str| {
+        let (protection, advertise) = (Protection::Tls(tls), Some(advertise.to_owned()));
+        let tcp = TcpConfig { protection, advertise, ..TcpConfig::listening(listen) };
+        let node = Raft::builder(config).storage(MemoryStorage::new());
+        node.transport(TcpTransport::new(tcp)).replicate(Counter::default()).unwrap()
+    };
+    let [first, second, third] = [0, 1, 2].map(|it| format!("127.0.0.1:{}", ports.peer(it)));
+    let elsewhere = second.replace("127.0.0.1", "localhost");
+    let member = start(&first, root.tls("first", &root));
+    member.propose(1).await.unwrap();
+    let empty =
+        run(RaftConfig::join_at(3, third.clone()), root.tls("third", &root), &third, &third);
+    let config = RaftConfig::new(2, vec![1, 3]).with_addresses([
+        (1, first),
+        (2, elsewhere.clone()),
+        (3, third),
+    ]);
+    let caller = run(config, root.sign("second", &params, &root), &second, &elsewhere);
+    eventually("node 1 refuses the caller and node 3 accepts it", async || {
+        let peers: Vec<_> = caller.raft().metrics().network().peers.into_values().collect();
+        let refusal = peers[0].refused_by.as_ref().map(|refusal| refusal.last.code);
+        (refusal == Some(RefusalCode::Certificate) && peers[1].is_connected)
+            .then_some(())
+            .ok_or_else(|| format!("{peers:?}"))
+    })
+    .await;
+    for node in [caller, empty, member] {
+        node.raft().shutdown().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

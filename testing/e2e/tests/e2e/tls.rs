@@ -1,6 +1,8 @@
 //! TLS for clients and peers: accepted and refused certificates, and changes of certificates under
 //! load.
 
+mod peers;
+
 use std::fs;
 use std::path::Path;
 use std::time::Duration;

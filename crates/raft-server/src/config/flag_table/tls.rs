@@ -122,7 +122,8 @@ pub(super) const ROWS: &[Row] = &[
         "peer-cert-allowed-cn",
         "",
         "raftd",
-        "Accept only peer certificates with one of these comma-separated common names.",
+        "Accept only peer certificates with one of these comma-separated common names, whichever \
+         hosts they list.",
     ),
     works(
         Group::Security,
@@ -130,7 +131,13 @@ pub(super) const ROWS: &[Row] = &[
         "",
         "raft.example.org",
         "Accept only peer certificates with one of these comma-separated subject alternative \
-         names.",
+         names, whichever other hosts they list.",
+    ),
+    switch(
+        Group::Security,
+        "peer-skip-client-san-verification",
+        "Accept any certificate from the peer CA as any member's, even if it isn't valid for the \
+         host in that member's peer URL.",
     ),
     works(
         Group::Security,

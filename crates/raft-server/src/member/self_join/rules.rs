@@ -34,8 +34,13 @@ impl Rules<'_> {
             || is_missing && self.listed(&request.member).is_some()
     }
 
-    /// Checks that a new member belongs, and returns how it has shown that.
-    pub(super) fn check_proof(&self, request: &Request) -> Result<&'static str, String> {
+    /// Checks that a new member belongs, and returns how it has shown that. A certificate that
+    /// `has_other_issuer` than this member's may come from a client CA that the peer CA has signed.
+    pub(super) fn check_proof(
+        &self,
+        request: &Request,
+        has_other_issuer: bool,
+    ) -> Result<&'static str, String> {
         let config = self.config;
         let is_verified = !config.ports.peers.allows_plaintext()
             && config.ports.peers.tls().is_some_and(|tls| tls.trust != Trust::Anybody);
@@ -48,6 +53,10 @@ impl Rules<'_> {
                 return Ok("the join secret");
             }
             Some(_) => "the new member's --join-secret is missing or wrong",
+            None if has_other_issuer => {
+                "another CA issued the new member's certificate, and the cluster has no \
+                 --join-secret"
+            }
             None if is_verified => match config.ports.takes_clients_for_peers() {
                 Ok(false) => return Ok("a peer certificate"),
                 Ok(true) => "clients and peers share a CA, and the cluster has no --join-secret",

@@ -71,11 +71,8 @@ fn a_proof_holds_for_one_member_of_one_cluster_that_runs_with_auto() {
             .as_ref()
             .unwrap()
             .sign(&signed(ClusterId::new(cluster), &named(id, "b")));
-        rules(config, &[], &none).check_proof(&Request {
-            member: named(5, "b"),
-            proof,
-            ..Request::default()
-        })
+        rules(config, &[], &none)
+            .check_proof(&Request { member: named(5, "b"), proof, ..Request::default() }, true)
     };
     let manual = Config { initial_cluster_state: ClusterState::New, ..auto.clone() };
     assert_eq!(check(&auto, 9, 5), Ok("the join secret"));
@@ -114,7 +111,7 @@ fn a_round_without_refusals_does_not_make_the_last_ones_news_again() {
 
 #[tokio::test]
 async fn a_member_says_so_if_it_does_not_run_yet() {
-    let said = Answer::decode(answer(Doorkeeper::default(), Bytes::new()).await).unwrap();
+    let said = Answer::decode(answer(Doorkeeper::default(), Bytes::new(), None).await).unwrap();
     assert_eq!(said.refusal, NOT_RUNNING);
 }
 
