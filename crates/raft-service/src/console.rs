@@ -3,8 +3,9 @@
 //! When something goes wrong, an operator wants to see all members at once: who leads, who lags,
 //! and what happened in the last minutes. The page asks the member that served it for
 //! `/console/state` twice a second. That member adds its own *view* to the views that it gets from
-//! the others over the peer port, so the page also works without a quorum. A view never contains
-//! your application's data.
+//! the others over the peer port, so the page also works without a quorum. From the views, the
+//! member works out the group's [health](crate::health), which the page only displays. A view never
+//! contains your application's data.
 //!
 //! The [administration port](crate::admin) serves a [`Console`]. You can also serve one from your
 //! own HTTP server, after you have checked who is asking:
@@ -27,37 +28,24 @@ mod machine;
 mod page;
 mod view;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use http_body_util::Full;
-use raft_runtime::topics::{TopicError, TopicRequests};
-use raft_runtime::{NodeId, Raft};
+use raft_runtime::Raft;
+use raft_runtime::topics::TopicRequests;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 pub use self::machine::Machine;
 pub(crate) use self::page::text_response;
 pub use self::page::{PATH, file_response, json_response, refusal_of_method};
-pub use self::view::{Wording, cluster_view, own_view};
-use crate::health::{placement_warnings, trouble_messages};
+pub use self::view::{Wording, cluster_view, own_view, without_details};
+use crate::health::{Health, PeerViews, VIEW_TOPIC, Views, cluster_health, placement_warnings};
 use crate::members::describe_group;
-
-/// The topic under which members ask each other for their views.
-const VIEW_TOPIC: &str = "raft-service/view";
-
-/// A member that takes longer is shown as unreachable, so that it doesn't delay the others.
-pub const VIEW_TIME_MAX: Duration = Duration::from_millis(700);
-
-/// How long the state of the cluster is reused.
-const FRESH: Duration = Duration::from_millis(200);
 
 /// The console of a service.
 pub struct Console {
@@ -66,7 +54,7 @@ pub struct Console {
     pub(crate) version: String,
     machine: Machine,
     backups: Box<dyn Fn() -> Option<BackupSummary> + Send + Sync>,
-    latest: SharedState,
+    peers: PeerViews,
 }
 
 /// The state of a node's backups, as the console shows it.
@@ -78,29 +66,6 @@ pub struct BackupSummary {
     pub failure: Option<String>,
 }
 
-/// The latest state of the whole cluster. All open pages share it, so that more pages don't cause
-/// more requests to the other members.
-#[derive(Debug, Default)]
-pub struct SharedState(Mutex<Option<(Instant, String)>>);
-
-impl SharedState {
-    /// Returns the state as JSON text. `collect` runs only if the previous state is out of date.
-    pub async fn get_or_collect<E>(
-        &self,
-        collect: impl Future<Output = Result<Value, E>>,
-    ) -> Result<String, E> {
-        let mut latest = self.0.lock().await;
-        if let Some((collected_at, state)) = &*latest
-            && collected_at.elapsed() < FRESH
-        {
-            return Ok(state.clone());
-        }
-        let state = collect.await?.to_string();
-        *latest = Some((Instant::now(), state.clone()));
-        Ok(state)
-    }
-}
-
 impl Console {
     /// Creates the console of a node.
     pub fn new(raft: &Raft) -> Self {
@@ -110,7 +75,7 @@ impl Console {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             machine: Machine::default(),
             backups: Box::new(|| None),
-            latest: SharedState::default(),
+            peers: PeerViews::default(),
         }
     }
 
@@ -161,13 +126,18 @@ impl Console {
         if let Some(refusal) = refusal_of_method(request, &Method::GET) {
             return Some(refusal);
         }
-        Some(match self.latest.get_or_collect(self.collect_state()).await {
-            Ok(state) => json_response(StatusCode::OK, state),
-            Err(error) => {
-                let body = json!({ "error": error }).to_string();
-                json_response(StatusCode::SERVICE_UNAVAILABLE, body)
-            }
-        })
+        if self.raft.status_now().await.is_none() {
+            let body = json!({ "error": "the node has stopped" }).to_string();
+            return Some(json_response(StatusCode::SERVICE_UNAVAILABLE, body));
+        }
+        Some(json_response(StatusCode::OK, self.state().await.to_string()))
+    }
+
+    /// Returns the views of all members, and the group's health.
+    pub(crate) async fn survey(&self) -> (Views, Health) {
+        let views = self.peers.with_own(&self.raft, self.view()).await;
+        let health = cluster_health(&self.raft, &views, &NodeIds);
+        (views, health)
     }
 
     async fn serve_views(&self, mut requests: TopicRequests) {
@@ -178,43 +148,26 @@ impl Console {
         }
     }
 
-    async fn collect_state(&self) -> Result<Value, &'static str> {
-        let membership = self.raft.membership().await;
-        let others = membership.members().keys().copied().filter(|node| *node != self.raft.id());
-        let others: Vec<_> = others.map(|node| self.view_of(node)).collect();
-        let (own, others) = tokio::join!(self.view(), join_all(others));
-        let mut views = BTreeMap::from_iter(others);
-        views.insert(view::id(self.raft.id()), own.ok_or("the node has stopped")?);
-        let group = describe_group(&self.raft, &membership);
+    async fn state(&self) -> Value {
+        let (views, health) = self.survey().await;
+        let group = describe_group(&self.raft, &self.raft.metrics().status().membership);
         let election_timeout = self.raft.config().election_timeout_min;
-        let mut state = cluster_view(&group, &views, &self.version, election_timeout);
+        let mut state = cluster_view(&group, &views, &health, &self.version, election_timeout);
         state["service"] = json!(self.name);
         // The page shows the ID as the `cluster` setting has it.
         state["cluster"] = json!(self.raft.config().cluster.get().to_string());
-        Ok(state)
+        state
     }
 
     async fn view(&self) -> Option<Value> {
         let mut view = own_view(&self.raft, &self.machine, &NodeIds).await?;
         view["version"] = json!(self.version);
-        view["troubles"] = json!(trouble_messages(&self.raft));
+        view["troubles"] = self.raft.troubles().iter().map(ToString::to_string).collect();
         view["warnings"] = json!(placement_warnings(&self.raft));
         if let Some(BackupSummary { lag, failure }) = (self.backups)() {
             view["backups"] = json!({ "lag": view::millis(lag), "failure": failure });
         }
         Some(view)
-    }
-
-    /// Returns another member's key in the state, and its view or the reason why there is none.
-    async fn view_of(&self, node: NodeId) -> (String, Value) {
-        let view = match self.raft.with_timeout(VIEW_TIME_MAX).ask_member(node, VIEW_TOPIC).await {
-            Ok(view) => serde_json::from_slice(&view).map_err(|error| error.to_string()),
-            Err(TopicError::NotServed) => {
-                Err("the member is running, but it has no administration port".to_owned())
-            }
-            Err(error) => Err(error.to_string()),
-        };
-        (view::id(node), view.unwrap_or_else(|error| json!({ "error": error })))
     }
 }
 
@@ -225,6 +178,6 @@ impl fmt::Debug for Console {
 }
 
 /// A service calls its members by their node IDs, as the library does.
-struct NodeIds;
+pub(crate) struct NodeIds;
 
 impl Wording for NodeIds {}

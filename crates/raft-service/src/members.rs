@@ -62,3 +62,8 @@ pub(crate) fn describe_group(raft: &Raft, membership: &Membership) -> ShowRespon
 pub(crate) fn cluster_id(raft: &Raft) -> u64 {
     raft.config().cluster.get() as u64
 }
+
+/// Returns a node's ID in the form that the console's JSON uses.
+pub(crate) fn hexadecimal(node: NodeId) -> String {
+    format!("{:x}", node.get())
+}

@@ -6,7 +6,6 @@
 
 mod certificates;
 mod port;
-mod quorum;
 pub mod responses;
 
 use std::fmt;
@@ -22,8 +21,9 @@ use tokio::time::timeout;
 
 pub(crate) use self::certificates::expiry_warnings;
 pub use self::certificates::watch_certificates;
-pub use self::quorum::failures_tolerated;
 use self::responses::{CheckResults, Query, method_not_allowed, not_found, respond};
+use crate::console::NodeIds;
+use crate::health::{PeerViews, Views, cluster_health};
 use crate::metrics::{CONTENT_TYPE, Exposition, Family, Gauge, as_float};
 
 /// How long one check of a probe may take.
@@ -53,6 +53,7 @@ pub struct Monitor {
     raft: Raft,
     certificate_ends: Arc<Family<Gauge>>,
     sources: Arc<RwLock<Vec<MetricSource>>>,
+    peers: Arc<PeerViews>,
 }
 
 type MetricSource = Box<dyn Fn(&mut Exposition) + Send + Sync>;
@@ -62,7 +63,7 @@ impl Monitor {
     /// [`Node::monitor`](crate::Node::monitor).
     pub fn new(raft: Raft) -> Self {
         let certificate_ends = Arc::new(Family::new(&["file", "common_name"]));
-        Self { raft, certificate_ends, sources: Arc::default() }
+        Self { raft, certificate_ends, sources: Arc::default(), peers: Arc::default() }
     }
 
     /// Adds your own [metrics](crate::metrics). `write` runs for every scrape and must not block.
@@ -71,12 +72,19 @@ impl Monitor {
     }
 
     /// Returns the response of `/metrics`, in Prometheus's text format.
+    ///
+    /// This method doesn't wait for anything. [`respond`](Self::respond) first asks the other
+    /// members, so that `raftd_failures_tolerated` also reflects what only they know.
     pub fn metrics(&self) -> Response<Full<Bytes>> {
+        self.metrics_with(&Views::new())
+    }
+
+    fn metrics_with(&self, views: &Views) -> Response<Full<Bytes>> {
         let mut out = Exposition::default();
         for family in self.raft.metrics().families() {
             out.measured(&family);
         }
-        self.write_alerted_metrics(&mut out);
+        self.write_alerted_metrics(&mut out, views);
         for write in &*self.sources.read() {
             write(&mut out);
         }
@@ -101,7 +109,7 @@ impl Monitor {
         let query = Query::parse(uri.query().unwrap_or_default());
         match uri.path() {
             "/metrics" | "/livez" | "/readyz" if method != Method::GET => method_not_allowed(),
-            "/metrics" => self.metrics(),
+            "/metrics" => self.metrics_with(&self.peers.get(&self.raft).await),
             "/livez" => self.probe("/livez", &LIVE, &query).await,
             "/readyz" => self.probe("/readyz", &READY, &query).await,
             _ => not_found(),
@@ -115,13 +123,9 @@ impl Monitor {
 
     /// Writes the metrics that the shipped alerts need beyond the library's. They have the same
     /// names as in `raftd`, so that one set of rules covers both.
-    fn write_alerted_metrics(&self, out: &mut Exposition) {
-        let measured = self.raft.metrics();
-        let membership = measured.status().membership;
-        let tolerated = match self.raft.leader() {
-            Some(_) => failures_tolerated(&self.raft, &membership, &measured.network()),
-            None => 0,
-        };
+    fn write_alerted_metrics(&self, out: &mut Exposition, views: &Views) {
+        let membership = self.raft.metrics().status().membership;
+        let tolerated = cluster_health(&self.raft, views, &NodeIds).failures_tolerated;
         let help = "Number of members in the cluster, including learners.";
         out.gauge("raftd_members", help, as_float(membership.members().len() as u64));
         let help = "Number of voting members in the cluster.";

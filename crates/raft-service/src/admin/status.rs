@@ -15,7 +15,7 @@ use crate::members::{cluster_id, describe_group, to_etcd_member};
 impl Node {
     pub(super) async fn status(
         &self,
-        _: Request<pb::StatusRequest>,
+        request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
         let status = self.raft.status_now().await.ok_or(EtcdError::Stopped)?;
         let no_leader = status.leader.is_none().then(|| "no leader".to_owned());
@@ -41,6 +41,9 @@ impl Node {
         }
         if let Some(Ok(text)) = self.raft.catch_up_progress().map(|step| step.to_string().parse()) {
             metadata.insert(raft_api::CATCH_UP_HEADER, text);
+        }
+        if request.metadata().contains_key(raft_api::HEALTH_HEADER) {
+            self.console.survey().await.1.add_to(metadata);
         }
         Ok(response)
     }

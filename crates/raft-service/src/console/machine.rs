@@ -73,5 +73,5 @@ fn read(machine: &Machine) -> Facts {
 /// How long the facts are reused.
 const AGE_MAX: Duration = Duration::from_secs(2);
 
-/// This is well below the time after which other members show this one as unreachable.
+/// This is well below the time that other members wait for a view.
 const WAIT_MAX: Duration = Duration::from_millis(200);

@@ -15,6 +15,7 @@ pub const PATH: &str = "/console";
 /// Responds to a request for one of the page's files. Returns `None` for any other path.
 pub fn file_response(request: &Parts) -> Option<Response<Full<Bytes>>> {
     let path = request.uri.path().strip_prefix(PATH)?;
+    let path = if path == "/" { "" } else { path };
     let (_, content_type, content) = FILES.into_iter().find(|(name, ..)| *name == path)?;
     let refusal = refusal_of_method(request, &Method::GET);
     Some(refusal.unwrap_or_else(|| respond(StatusCode::OK, content_type, content)))
@@ -73,11 +74,13 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The page's files, each with its path under `/console`, its content type, and its content.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 13] = [
     ("", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/main.js", SCRIPT, include_str!("page/main.js")),
+    ("/health.js", SCRIPT, include_str!("page/health.js")),
+    ("/session.js", SCRIPT, include_str!("page/session.js")),
     ("/history.js", SCRIPT, include_str!("page/history.js")),
     ("/words.js", SCRIPT, include_str!("page/words.js")),
     ("/members.js", SCRIPT, include_str!("page/members.js")),

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use raft_api::membership::{MemberState, Promotion, ShowResponse};
-use raft_runtime::monitoring::{CatchUp, CatchUpStep};
 use raft_runtime::placement::MoveReason;
 use raft_runtime::{
     Decision, DurationStats, EntryId, Event, EventRecord, Membership, Metrics, NodeId,
@@ -17,10 +16,22 @@ use serde_json::{Map, Value, json};
 
 use super::machine::Machine;
 use crate::clock;
+use crate::health::{Health, Report, Views};
+use crate::members::hexadecimal as id;
 
 /// Rewrites the library's messages, in which a node appears as `n3`, for an application that has
 /// other names for its members. By default, the messages stay as they are.
 pub trait Wording: Sync {
+    /// Returns the name of a member.
+    fn name(&self, node: NodeId) -> String {
+        node.to_string()
+    }
+
+    /// Returns the page of the manual that explains how to recover from a lost quorum.
+    fn quorum_guide(&self) -> &'static str {
+        "docs/library/backup-and-recovery.md#recover-from-quorum-loss"
+    }
+
     /// Replaces the node IDs in `text` with the application's names.
     fn with_names(&self, text: &str) -> String {
         text.to_owned()
@@ -54,16 +65,17 @@ pub async fn own_view(raft: &Raft, machine: &Machine, wording: &dyn Wording) -> 
             "age": measured.snapshot_age().map(millis),
         })
     });
-    let connected = network.peers.iter().filter(|(_, peer)| peer.is_connected);
     let events = raft.recent_events();
+    let started = events.first().filter(|oldest| oldest.number == 0).map(|it| unix_millis(it.at));
+    let events = without_failed_attempts(events);
     let decisions = decisions(raft, wording, &events);
     let events = &events[events.len().saturating_sub(EVENTS_MAX)..];
-    Some(json!({
+    let mut view = json!(Report::of(raft));
+    let details = json!({
         "now": clock::unix_millis(),
+        "started": started,
         "machine": machine,
         "role": status.role.to_string(),
-        "term": status.term.get(),
-        "leader": status.leader.map(id),
         "last": status.last.index.get(),
         "durable": status.durable.get(),
         "commit": status.commit_index.get(),
@@ -71,24 +83,42 @@ pub async fn own_view(raft: &Raft, machine: &Machine, wording: &dyn Wording) -> 
         "snapshot": newest,
         "progress": progress(&status),
         "inflight_bytes_max": raft.config().limits.inflight_bytes_max,
-        "connected": connected.map(|(node, _)| id(*node)).collect::<Vec<_>>(),
         "waiting": measured.waiting(),
         "stages": stages(&measured),
-        "has_room": measured.has_disk_room(),
         "decisions": decisions,
         // The console of version 0.2 draws its progress bar from these two fields.
         "fetching": network.snapshots.fetching(),
         "fetched_bytes": network.snapshots.fetched.bytes,
-        "catch_up": raft.catch_up_progress().map(catch_up),
         "serving": network.snapshots.serving,
         "events": events.iter().map(|record| event(wording, record)).collect::<Vec<_>>(),
-    }))
+    });
+    let Value::Object(details) = details else { unreachable!("it is written as an object") };
+    view.as_object_mut()?.extend(details);
+    Some(view)
 }
 
-fn catch_up(progress: CatchUp) -> Value {
-    let CatchUp { step, done, total, .. } = progress;
-    let (text, is_snapshot) = (progress.to_string(), step != CatchUpStep::Entries);
-    json!({ "text": text, "done": done, "total": total, "is_snapshot": is_snapshot })
+/// Returns only those fields of a view that the group's health depends on, for a member whose
+/// console is turned off.
+pub fn without_details(view: &Value) -> Value {
+    let mut view = json!(Report::in_view(view).unwrap_or_default());
+    view["error"] = json!("the console is disabled on this member");
+    view
+}
+
+/// Leaves out the losses of connections that weren't in use. The transport also reports a failed
+/// attempt to connect as a loss, and connections come and go while a new cluster's members start.
+fn without_failed_attempts(mut events: Vec<EventRecord>) -> Vec<EventRecord> {
+    let is_cut_short = events.first().is_some_and(|oldest| oldest.number > 0);
+    let (mut is_open, mut has_had_leader) = (BTreeMap::new(), is_cut_short);
+    events.retain(|event| {
+        has_had_leader |= matches!(event.what, Event::RoleChanged { leader: Some(_), .. });
+        if let Event::PeerConnected { peer } = event.what {
+            is_open.insert(peer, true);
+        }
+        let Event::PeerLost { peer } = event.what else { return true };
+        is_open.insert(peer, false).unwrap_or(is_cut_short) && has_had_leader
+    });
+    events
 }
 
 /// The decisions that this member has made automatically as the leader.
@@ -109,14 +139,16 @@ fn decisions(raft: &Raft, wording: &dyn Wording, events: &[EventRecord]) -> Vec<
     of_leader.collect()
 }
 
-/// Returns the whole cluster as a JSON object, from this member's list and the view of each member
-/// by its hexadecimal ID. In place of a view, a member may have an object with an `error`.
+/// Returns the whole cluster as a JSON object, from this member's list, the view of each member,
+/// and the health that follows from them.
 pub fn cluster_view(
     membership: &ShowResponse,
-    views: &BTreeMap<String, Value>,
+    views: &Views,
+    health: &Health,
     version: &str,
     election_timeout: Duration,
 ) -> Value {
+    let views: BTreeMap<_, _> = views.iter().map(|(node, view)| (id(*node), view)).collect();
     json!({
         "cluster": format!("{:x}", membership.cluster_id),
         "from": format!("{:x}", membership.member_id),
@@ -125,6 +157,7 @@ pub fn cluster_view(
         "is_joint": membership.is_joint,
         "members": membership.members.iter().map(state).collect::<Vec<_>>(),
         "views": views,
+        "health": health,
     })
 }
 
@@ -228,10 +261,6 @@ fn members(membership: &Membership) -> Value {
     })
 }
 
-pub(super) fn id(node: NodeId) -> String {
-    format!("{:x}", node.get())
-}
-
 fn unix_millis(time: SystemTime) -> u64 {
     millis(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
@@ -243,3 +272,34 @@ pub(super) fn millis(time: Duration) -> u64 {
 /// The number of recent events in a view. Fewer than this occur between two requests, and the page
 /// keeps the earlier ones.
 const EVENTS_MAX: usize = 48;
+
+#[cfg(test)]
+mod tests {
+    use raft_runtime::{RoleCause, RoleName, Term};
+
+    use super::*;
+
+    #[test]
+    fn only_an_open_connection_can_be_lost() {
+        let peer = NodeId::new(2).unwrap();
+        let (up, down) = (Event::PeerConnected { peer }, Event::PeerLost { peer });
+        let led = Event::RoleChanged {
+            term: Term::new(1),
+            role: RoleName::Follower,
+            leader: Some(peer),
+            cause: RoleCause::LeaderHeard,
+        };
+        let all = [&down, &up, &down, &led, &down, &up, &down, &down];
+        let kept = |first: u64| {
+            let events = (first..).zip(all).map(|(number, what)| EventRecord {
+                number,
+                at: SystemTime::UNIX_EPOCH,
+                what: what.clone(),
+            });
+            let kept = without_failed_attempts(events.collect());
+            kept.iter().map(|event| event.number - first).collect::<Vec<_>>()
+        };
+        assert_eq!(kept(0), [1, 3, 5, 6]);
+        assert_eq!(kept(300), [0, 1, 2, 3, 5, 6], "the earlier events are unknown");
+    }
+}

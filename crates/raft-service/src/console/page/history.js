@@ -13,7 +13,8 @@ export class History {
   add(cluster, now) {
     for (const member of cluster.members) {
       this.#note(member, now);
-      for (const event of member.view?.events ?? []) {
+      const start = member.view?.started ? [{ kind: "started", number: -1, at: member.view.started }] : [];
+      for (const event of [...start, ...member.view?.events ?? []]) {
         const key = `${member.id} ${event.number} ${event.at}`;
         if (this.events.has(key)) continue;
         // The member's clock may be wrong, so only the age of the event is used.
@@ -22,7 +23,9 @@ export class History {
       }
     }
     while (this.events.size > EVENTS_MAX) this.events.delete(this.events.keys().next().value);
-    this.samples.push({ at: now, commit: cluster.commit, stages: cluster.leader?.view.stages });
+    // A term has only one leader, and a leader that restarts begins a new term.
+    const leader = cluster.leader?.view;
+    this.samples.push({ at: now, commit: cluster.commit, stages: leader?.stages, reign: `${cluster.leader?.id} ${leader?.term}` });
     if (this.samples.length > SAMPLES_MAX) this.samples.shift();
   }
 
@@ -50,14 +53,15 @@ export class History {
   #note(member, now) {
     const outage = this.outages.findLast((outage) => outage.member === member.id);
     const isOpen = outage && outage.to === null;
-    if (!member.view && !isOpen) {
+    const isGone = member.state === "unreachable";
+    if (isGone && !isOpen) {
       // Start the outage when another member lost the connection, which is before this page
       // noticed.
       const told = this.sorted().findLast((event) => event.peer === member.id
         && ["lost", "connected"].includes(event.kind));
       const from = told?.kind === "lost" ? told.at : this.samples.at(-1)?.at ?? now;
       this.outages.push({ member: member.id, from: Math.max(from, outage?.to ?? 0), to: null });
-    } else if (member.view && isOpen) {
+    } else if (!isGone && isOpen) {
       outage.to = now;
     }
   }

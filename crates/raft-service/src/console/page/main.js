@@ -1,32 +1,32 @@
 // Asks the member that served this page for the state of the cluster, twice a second, and draws it.
 
+import { drawHealth, drawOutage, marked } from "./health.js";
 import { History } from "./history.js";
 import { drawMembers } from "./members.js";
 import { drawDecisions, drawMembership, drawSizeAndBackups, drawSnapshots, drawStages } from "./panels.js";
+import { askWho, credentials, isSigningIn } from "./session.js";
 import { drawTape } from "./tape.js";
 import { drawTimeline } from "./timeline.js";
 import { followUsage } from "./usage.js";
-import { clock, count, situation } from "./words.js";
+import { clock, count } from "./words.js";
 
 const PAUSE = 500;
-const PATIENCE = 3000;
-/** A follower that lacks more than a second's entries, and at least this many, is catching up. */
-const BEHIND = 200;
+const PATIENCE = 5000;
 
 const history = new History();
 const at = (id) => document.getElementById(id);
-let token = sessionStorage.getItem("token");
 let latest = null;
 let heardAt = null;
-let signedIn = () => {};
 
 async function look() {
-  const headers = token ? { token } : {};
+  const headers = credentials();
   const answer = await fetch("/console/state", { headers, signal: AbortSignal.timeout(PATIENCE) });
   const state = await answer.json();
-  if ((answer.status === 401 || answer.status === 403) && !answer.headers.has("raft-service")) return askWho();
-  if (!answer.ok) throw Object.assign(new Error(state.error), { trouble: state.trouble });
-  at("sign-in").hidden = true;
+  if (answer.status === 401) return askWho();
+  // The proxy of raftctl returns 502 for a member that it can't reach.
+  if (!answer.ok) throw Object.assign(new Error(state.error), { trouble: answer.status === 502 ? "" : state.error.replace(/^etcdserver: /, "") });
+  // A proxy may have moved on to a member that hasn't been upgraded yet.
+  if (!state.health) throw Object.assign(new Error("no health"), { trouble: "it runs an earlier version, so reload this page" });
   at("cluster").hidden = false;
   latest = understood(state);
   heardAt = Date.now();
@@ -35,35 +35,21 @@ async function look() {
   if (!latest.service) followUsage(latest, headers);
 }
 
-/** Returns the state with derived values: the leader, the quorums, and which members are behind. */
+/** Returns the state with each member's view and state attached to it. */
 function understood(state) {
   const members = state.members.map((member) => {
     const view = state.views[member.id];
-    const error = (view?.error ?? "no response yet").replace(/ \(os error \d+\)$/, "");
     return { ...member, name: member.name || member.id.slice(0, 6), view: view?.role ? view : null,
-      trouble: view?.trouble, error: error[0].toUpperCase() + error.slice(1) };
+      state: state.health.members[member.id], error: view?.error ?? "no response yet" };
   });
   members.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
   const reached = members.filter((member) => member.view);
-  const leaders = reached.filter((member) => member.view.role === "leader");
-  const leader = leaders.sort((a, b) => b.view.term - a.view.term)[0] ?? null;
+  const leader = members.find((member) => member.id === state.health.leader) ?? null;
   const commit = Math.max(0, ...reached.map((member) => member.view.commit));
-  for (const member of reached) {
-    const known = leader?.view.progress.find((one) => one.id === member.id);
-    const lacks = commit - member.view.applied;
-    member.isBehind = known?.mode === "snapshot" || lacks > Math.max(BEHIND, history.rate());
-  }
-  const half = (isIn) => {
-    const voters = members.filter(isIn);
-    return { voters: voters.length, heard: voters.filter((member) => member.view).length };
-  };
-  const quorums = [half((member) => member.is_voter)];
-  // A voter in both the old and the new membership counts for both majorities.
-  if (state.is_joint) quorums.push(half((member) => member.is_voter || member.is_outgoing));
   const term = Math.max(0, ...reached.map((member) => member.view.term));
   // The operator of a service chooses decimal IDs, but the state has all IDs in hexadecimal.
   const shownId = (id) => (state.service && id ? BigInt(`0x${id}`).toString() : id);
-  return { ...state, members, leader, commit, quorums, term, shownId };
+  return { ...state, members, leader, commit, term, shownId };
 }
 
 function draw() {
@@ -71,14 +57,12 @@ function draw() {
   // A service is an application of the library, which has no keys, quota, or users.
   const product = latest.service ?? "raftd";
   for (const section of document.querySelectorAll(".key-value")) section.hidden = Boolean(latest.service);
-  const { head, trouble, reported, warned, wait, means } = situation(latest);
-  tell(at("headline"), head, { trouble, wait });
-  tell(at("situation"), means, { reported, warned });
+  drawHealth(latest.health, at("headline"), at("situation"));
   at("cluster").dataset.phase = latest.leader ? "led" : "leaderless";
-  document.title = `${head} ${product} cluster ${latest.cluster}`;
+  document.title = `${at("headline").textContent} ${product} cluster ${latest.cluster}`;
   drawRate(now);
   drawMembers(latest);
-  drawSizeAndBackups(latest);
+  drawSizeAndBackups(latest, marked(latest, ["alarm", "quota"]), marked(latest, ["backups"]));
   drawTape(latest, history);
   drawTimeline(latest, history, now, document.querySelector("#kinds input:checked").value);
   drawDecisions(latest);
@@ -90,17 +74,9 @@ function draw() {
   tell(at("about"), `${product} ${latest.version}`);
 }
 
-/** Changes a text only if it differs: screen readers announce every change. */
-function tell(place, text, marked = {}) {
-  const marks = Object.entries(marked).filter(([, said]) => said);
-  if (place.textContent === [text, ...marks.map(([, said]) => said)].join(" ")) return;
-  place.textContent = text;
-  for (const [name, said] of marks) {
-    const mark = document.createElement("em");
-    mark.className = name;
-    mark.textContent = said;
-    place.append(" ", mark);
-  }
+/** Changes a text only if it differs, so that it stays selected. */
+function tell(place, text) {
+  if (place.textContent !== text) place.textContent = text;
 }
 
 function drawRate(now) {
@@ -113,29 +89,6 @@ function drawRate(now) {
   document.querySelector("#rate .area").setAttribute("d", area);
   document.querySelector("#rate output").textContent = count(Math.round(history.rate()));
 }
-
-/** Shows the form and waits for a login: each request without a token is one line in the log. */
-function askWho() {
-  at("sign-in").hidden = false;
-  at("cluster").hidden = true;
-  at("sign-in").elements.name.focus();
-  return new Promise((wake) => { signedIn = wake; });
-}
-
-at("sign-in").addEventListener("submit", async (event) => {
-  event.preventDefault();
-  const { name, password } = Object.fromEntries(new FormData(event.target));
-  const text = String.fromCharCode(...new TextEncoder().encode(`${name}:${password}`));
-  const headers = { authorization: `Basic ${btoa(text)}` };
-  const answer = await fetch("/console/token", { method: "POST", headers });
-  const told = await answer.json();
-  at("refused").textContent = answer.ok ? "" : told.error;
-  if (!answer.ok) return;
-  token = told.token;
-  sessionStorage.setItem("token", token);
-  event.target.reset();
-  signedIn();
-});
 
 at("kinds").addEventListener("change", () => latest && draw());
 
@@ -156,16 +109,19 @@ function lost(error) {
     place.append(link, " ");
   }
   place.hidden = false;
+  document.title = `Out of date: ${served} is ${error.trouble ? "not serving requests" : "not responding"}`;
   at("cluster").classList.add("old");
 }
 
 for (;;) {
   try {
-    await look();
+    // Each request without a token is one line in the audit log.
+    if (!isSigningIn()) await look();
     at("lost").hidden = true;
     at("cluster").classList.remove("old");
   } catch (error) {
     if (at("lost").hidden || !heardAt || at("lost").dataset.trouble !== (error.trouble ?? "")) lost(error);
   }
+  await drawOutage(isSigningIn() || Boolean(!at("lost").hidden && at("lost").dataset.trouble));
   await new Promise((wake) => setTimeout(wake, PAUSE));
 }

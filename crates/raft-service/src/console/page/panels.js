@@ -1,6 +1,6 @@
 // Size, backups, automatic decisions, stages of a write, snapshots, and the membership.
 
-import { bytes, clock, count, counted, list, span } from "./words.js";
+import { ailment, bytes, clock, count, counted, list, span } from "./words.js";
 
 export const made = (tag, text, className) => {
   const node = document.createElement(tag);
@@ -15,21 +15,21 @@ const describeValues = (values) => `${bytes(values.stored)} of values in ${bytes
   + `Checked for corruption: ${bytes(values.scrubbed)}, with ${counted(values.repairs, "value")} repaired.`;
 
 /** The member that is nearest to its quota counts, and the one whose backups are the oldest. */
-export function drawSizeAndBackups(cluster) {
+export function drawSizeAndBackups(cluster, sizeMark, backupMark) {
   const worst = (part, measure) => cluster.members.map(({ view }) => view?.[part]).filter(Boolean)
     .sort((one, other) => measure(other) - measure(one))[0];
   const store = worst("store", (it) => it.bytes / (it.quota ?? Number.MAX_SAFE_INTEGER));
-  const size = [store ? made("p", `${bytes(store.bytes)}${store.quota ? ` of the ${bytes(store.quota)} quota` : " (no quota)"}`, store.is_full ? "wrong" : "")
+  const size = [store ? made("p", `${bytes(store.bytes)}${store.quota ? ` of the ${bytes(store.quota)} quota` : " (no quota)"}`, sizeMark)
     : made("p", "No member is responding.", "empty")];
   if (store?.quota) {
-    size.push(Object.assign(made("progress"), { max: store.quota, value: store.bytes, ariaLabel: "Share of the quota in use" }));
+    size.push(Object.assign(made("progress", undefined, sizeMark), { max: store.quota, value: store.bytes, ariaLabel: "Share of the quota in use" }));
   }
   size.push(...cluster.members.filter(({ view }) => view?.values).map(({ name, view }) => made("p", `${name}: ${describeValues(view.values)}`)));
   document.getElementById("size").replaceChildren(...size);
   const backups = worst("backups", (it) => it.lag + (it.failure ? 1e12 : 0));
   const state = backups && `Backup lag: ${span(Math.max(1000, backups.lag))}.`;
   document.getElementById("backups").replaceChildren(!backups ? made("p", "Continuous backups are off. Set --backup-url to turn them on.", "empty")
-    : backups.failure ? made("p", `${state} Error: ${backups.failure}.`, "wrong") : made("p", state));
+    : made("p", backups.failure ? `${state} Error: ${backups.failure}.` : state, backupMark));
 }
 
 export function drawDecisions(cluster) {
@@ -48,15 +48,15 @@ const INSIDE = ["sent", "durable"];
 
 export function drawStages(cluster, history) {
   const place = document.getElementById("stages");
-  const stages = cluster.leader?.view.stages;
+  const stages = cluster.leader?.view?.stages;
   if (!stages) {
-    const why = cluster.leader ? "The leader's version of raftd doesn't measure these stages."
+    const why = cluster.leader ? `No details from the leader: ${cluster.leader.error}.`
       : "No data while there is no leader.";
     place.replaceChildren(made("p", why, "empty"));
     return;
   }
-  // Use the last minute, or all samples if there were no recent writes.
-  const before = history.samples.find((sample) => sample.stages)?.stages;
+  // Use the recent writes, or all if there were none. Only this leader's counts are comparable.
+  const before = history.samples.find((sample) => sample.stages && sample.reign === history.samples.at(-1).reign)?.stages;
   const halves = Object.fromEntries([...WAY, ...INSIDE].map((name) => {
     const now = stages[name];
     const since = before && now.count > before[name].count ? before[name] : undefined;
@@ -111,7 +111,7 @@ export function drawSnapshots(cluster) {
     line.append(made("b", name));
     lines.push(line);
     if (!view) {
-      line.append(made("span", member.trouble ? "not serving" : "unreachable", "empty"));
+      line.append(made("span", ailment(member) ?? "no details", "empty"));
       continue;
     }
     if (view.catch_up?.is_snapshot) {

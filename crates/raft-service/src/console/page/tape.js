@@ -2,7 +2,7 @@
 //
 // The scale is fixed while the logs grow, and moves on when they reach its end.
 
-import { bytes, count } from "./words.js";
+import { ailment, bytes, count } from "./words.js";
 
 const POSITIONS = { applied: "applied", committed: "commit", durable: "durable", last: "last" };
 let axis = { from: 0, to: 50 };
@@ -85,12 +85,11 @@ const stretch = (bar, name, part) => {
 function draw(row, member, leader) {
   if (member.view) lastViews.set(row, member.view);
   const view = lastViews.get(row);
-  row.dataset.role = member.view?.role ?? "gone";
+  row.dataset.role = member.view?.role ?? (ailment(member) ? "gone" : "unknown");
   row.querySelector("h3").textContent = member.name;
-  const role = member.view ? `${view.role}, term ${count(view.term)}`
-    : member.trouble ? "not serving" : "unreachable";
+  const role = member.view ? `${view.role}, term ${count(view.term)}` : ailment(member) ?? "no details";
   row.querySelector(".member p").textContent = role;
-  drawFlight(row, member, leader);
+  drawFlight(row, member, leader?.view ? leader : null);
   // The last known state of an unreachable member stays, without colour, and follows the scale.
   if (!view) return;
   const tape = row.querySelector(".tape");
@@ -133,7 +132,7 @@ function drawFlight(row, member, leader) {
   const entries = known ? Math.max(0, known.next - 1 - known.accepted) : 0;
   const callers = ["no pending requests", "1 pending request"][waiting] ?? `${count(waiting)} pending requests`;
   text.textContent = !known ? callers
-    : !known.in_contact && !member.view ? "not responding to the leader"
+    : !known.in_contact ? "not responding to the leader"
       : known.mode === "snapshot" ? "needs a snapshot"
         : entries ? `${count(entries)} in flight, ${bytes(known.inflight_bytes)}`
           : last - known.match > lens ? `${count(last - known.match)} behind` : "nothing in flight";

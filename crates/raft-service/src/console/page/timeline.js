@@ -35,7 +35,7 @@ export function drawTimeline(cluster, history, now, kind) {
 function drawLanes(cluster, history, events, now) {
   const place = document.getElementById("lanes");
   const width = Math.max(280, place.clientWidth);
-  const name = width > 700 ? 160 : 64;
+  const name = width > 700 ? 160 : 88;
   const x = (at) => name + Math.max(0, 1 - (now - at) / SHOWN) * (width - name);
   const svg = node("svg", { viewBox: `0 0 ${width} ${cluster.members.length * LANE + 20}` });
   for (const [n, member] of cluster.members.entries()) {
@@ -73,13 +73,22 @@ function drawLanes(cluster, history, events, now) {
     svg.append(text);
   }
   place.replaceChildren(svg);
+  for (const label of svg.querySelectorAll(".name")) shorten(label, name - 8);
+}
+
+/** Drops letters from the middle of a name until it fits, because names often differ only at the end. */
+function shorten(label, width) {
+  const letters = [...label.textContent];
+  for (let kept = Math.min(letters.length - 1, 40); kept > 1 && label.getComputedTextLength() > width; kept -= 1) {
+    label.textContent = [...letters.slice(0, Math.floor(kept / 2)), "…", ...letters.slice(-Math.ceil(kept / 2))].join("");
+  }
 }
 
 /** The roles of a member, each with its start and end. */
 function spans(member, history, events, now) {
-  const roles = events.filter((event) => event.member === member.id && event.kind === "role");
+  const roles = events.filter((event) => event.member === member.id && ["role", "started"].includes(event.kind));
   const found = roles.map((event, n) => ({ from: event.at, to: roles[n + 1]?.at ?? now,
-    role: event.role, term: event.term }));
+    role: event.role ?? "follower", term: event.term }));
   for (const outage of history.outages.filter((outage) => outage.member === member.id)) {
     const to = outage.to ?? now;
     for (const one of found) {
@@ -102,12 +111,20 @@ function stories(events, cluster) {
   const told = [];
   const campaigns = new Map();
   const leads = new Set();
+  /** The members that have been seen running, and the lost connections as "member peer". */
+  const [seen, broken] = [new Set(), new Set()];
   let membership = "";
   for (const event of events) {
     const { at, member } = event;
     const name = called(member);
     const tell = (kind, text) => told.push({ at, kind, text, event });
-    if (event.kind === "role") {
+    if (event.kind === "started") {
+      tell("connection", seen.has(member) ? `${name} is back after a restart.` : `${name} started.`);
+      // The new process neither leads nor campaigns, whatever the old one did last.
+      leads.delete(member);
+      campaigns.delete(member);
+    } else if (event.kind === "role") {
+      seen.add(member);
       const campaign = campaigns.get(member);
       if (event.role.endsWith("candidate")) {
         if (leads.delete(member)) tell("election", `${name} stepped down: ${why(event.cause)}.`);
@@ -128,15 +145,18 @@ function stories(events, cluster) {
         tell("election", `${name} stepped down: ${why(event.cause)}.`);
       }
       campaigns.delete(member);
-    } else if (event.kind === "lost") {
-      const same = told.findLast((one) => one.peer === event.peer && at - one.at < 2000);
-      if (same) {
-        if (!same.by.includes(name)) same.by.push(name);
-        same.text = `${list(same.by)} lost the connection to ${called(event.peer)}.`;
-      } else {
-        tell("connection", `${name} lost the connection to ${called(event.peer)}.`);
-        Object.assign(told.at(-1), { peer: event.peer, by: [name] });
-      }
+    } else if (event.kind === "lost" || event.kind === "connected") {
+      const link = `${member} ${event.peer}`;
+      if (event.kind === "lost") {
+        broken.add(link);
+        seen.add(event.peer);
+      } else if (!broken.delete(link)) continue;
+      const last = told.findLast((one) => one.event.peer === event.peer && one.by);
+      const same = last?.event.kind === event.kind && at - last.at < 2000 ? last : null;
+      const by = same?.by ?? [];
+      if (!same) { tell("connection", ""); told.at(-1).by = by; }
+      if (!by.includes(name)) by.push(name);
+      (same ?? told.at(-1)).text = `${list(by)} ${event.kind === "lost" ? "lost the connection" : "reconnected"} to ${called(event.peer)}.`;
     } else if (event.kind === "snapshot taken") {
       const same = told.findLast((one) => one.event.index === event.index && one.by && at - one.at < 5000);
       const by = same?.by ?? [];
