@@ -41,6 +41,7 @@ pub(crate) mod switch_to_files;
 pub(crate) mod transport;
 pub mod trouble;
 pub(crate) mod values;
+pub(crate) mod view;
 mod warnings;
 pub(crate) mod writes;
 
@@ -129,6 +130,7 @@ pub struct Member {
     /// Whether its next snapshot is incremental.
     pub(crate) gives_blobs: Arc<AtomicBool>,
     pub(crate) value_files: ValueFiles,
+    pub(crate) view_sources: view::ViewSources,
     pub(crate) process: Arc<survey::Process>,
     /// Becomes `true` when the member is stopping, which ends all streaming responses.
     pub stopping: watch::Sender<bool>,

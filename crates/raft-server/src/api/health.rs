@@ -7,12 +7,16 @@ use raft_api::health as pb;
 use raft_api::health::health_check_response::ServingStatus;
 use raft_api::health::health_server::Health as HealthService;
 use raft_api::tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use raft_api::tonic::metadata::MetadataMap;
 use raft_api::tonic::{Request, Response, Status, async_trait};
+use raft_api::{HEALTH_HEADER, TOLERATED_HEADER};
 use raft_runtime::Index;
 use tokio::sync::mpsc;
 
 use super::Api;
+use crate::auth::{Access, Caller};
 use crate::config::STORAGE_VERSION;
+use crate::member::freshness::Freshness;
 use crate::shutdown::asked_to_stop;
 
 /// The server state that health checks need to inspect.
@@ -109,6 +113,31 @@ impl HealthService for Api {
 }
 
 impl Api {
+    /// Adds the cluster's health to the response of `Maintenance/Status`, if the caller has asked.
+    pub(super) async fn add_health<T: Sync>(
+        &self,
+        request: &Request<T>,
+        response: &mut MetadataMap,
+    ) {
+        if !request.metadata().contains_key(HEALTH_HEADER) {
+            return;
+        }
+        let (_, health) = self.0.views_and_health().await;
+        // A member that can't check its callers gives its status to anybody. Those callers learn
+        // no more about the other members than `/metrics` tells them.
+        let knows_users = matches!(
+            self.0.freshness(),
+            Freshness::Current | Freshness::Electing | Freshness::CutOff
+        );
+        if knows_users
+            && self.0.users.must_still_have(Access::User, Caller::of(request).as_ref()).is_ok()
+        {
+            health.add_to(response);
+        } else {
+            response.insert(TOLERATED_HEADER, health.failures_tolerated.into());
+        }
+    }
+
     fn serving(&self) -> pb::HealthCheckResponse {
         let is_removed = self.0.is_removed();
         status(if is_removed { ServingStatus::NotServing } else { ServingStatus::Serving })

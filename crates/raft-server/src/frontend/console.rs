@@ -1,17 +1,16 @@
 //! The console, a read-only web page at `/console` on the client port that shows the cluster.
 //!
 //! The page shows each member's status, metrics, and recent events, but never a value. Any member
-//! can show the whole cluster, because it queries the other members on their client ports. All open
-//! pages share the result.
+//! can show the whole cluster, because it queries the other members on their peer ports. A viewer's
+//! credentials are checked here and never leave this member.
 //!
 //! The page's files are public, like a login screen. Its data requires the same permission as
 //! `Maintenance.Status`, and the largest and busiest prefixes require the root role. A member that
 //! has never caught up doesn't know the users yet, so it shows only the error that it returns to
-//! every client. The page itself is in `raft-service`.
+//! every client. Nobody can sign in without a quorum, so `/console/health` tells anybody about such
+//! an outage. The page itself is in `raft-service`.
 
-mod others;
 mod usage;
-mod view;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,38 +22,29 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::Full;
+use raft_api::EtcdError;
 use raft_api::tonic::{Code, Status};
 pub(crate) use raft_service::console::PATH;
-use raft_service::console::{
-    Machine, SharedState, cluster_view, file_response, json_response, refusal_of_method,
-};
-use serde_json::{Value, json};
+use raft_service::console::{cluster_view, file_response, json_response, refusal_of_method};
+use raft_service::health::public_outage;
+use serde_json::json;
 
-use self::others::Others;
+pub(crate) use self::usage::share_traffic;
 use crate::auth::{Access, Caller, Shown, audit};
 use crate::config::PRODUCT_VERSION;
 use crate::member::Member;
+use crate::member::view::{MemberNames, own_view};
 
 /// The HTTP handler of the console.
 #[derive(Debug)]
 pub struct Console {
     member: Arc<Member>,
-    machine: Machine,
-    others: Others,
-    /// These connections are separate, so that the state never waits for the traffic.
-    others_for_traffic: Others,
-    /// The last state of the whole cluster, shared by all open pages.
-    latest: SharedState,
 }
 
 impl Console {
     /// Creates the console for a member.
     pub fn new(member: Arc<Member>) -> Self {
-        let config = &member.config;
-        let directories = [&config.data_dir].into_iter().chain(&config.wal_dir).cloned().collect();
-        let machine = Machine::new(directories, config.ports.in_use());
-        let (others, others_for_traffic, latest) = Default::default();
-        Self { member, machine, others, others_for_traffic, latest }
+        Self { member }
     }
 
     /// Responds to a request. Returns `None` if the path isn't one of the console's, or if the
@@ -82,6 +72,7 @@ impl Console {
         }
         let result = match path {
             "/token" => self.token(&request.headers, from).await,
+            "/health" => Ok(self.outage()),
             "/member" => self.own_state(request, from).await,
             "/usage" => self.usage(request, from).await,
             "/traffic" => self.own_traffic(request, from).await,
@@ -97,26 +88,25 @@ impl Console {
         })
     }
 
+    /// Why this member has no leader, if it has none. This needs no permission.
+    fn outage(&self) -> String {
+        let outage = public_outage(&self.member.raft, &MemberNames(&self.member));
+        json!({ "outage": outage }).to_string()
+    }
+
     /// The state of this member.
     async fn own_state(&self, request: &Parts, from: SocketAddr) -> Result<String, Status> {
         self.admit(Access::User, request, from).await?;
-        Ok(view::own_view(&self.member, &self.machine).await?.to_string())
+        Ok(own_view(&self.member).await.ok_or(EtcdError::Stopped)?.to_string())
     }
 
     /// The state of all members.
     async fn cluster_state(&self, request: &Parts, from: SocketAddr) -> Result<String, Status> {
         self.member.must_have_caught_up().await?;
-        let caller = self.admit(Access::User, request, from).await?;
-        self.latest.get_or_collect(self.collect_state(caller.as_ref())).await
-    }
-
-    async fn collect_state(&self, caller: Option<&Caller>) -> Result<Value, Status> {
-        let membership = self.member.show().await;
-        let others = self.others.ask(&self.member, &membership.members, "/console/member", caller);
-        let (own, mut views) = tokio::join!(view::own_view(&self.member, &self.machine), others);
-        views.insert(format!("{:x}", self.member.id()), own?);
-        let election_timeout = self.member.config.election_timeout;
-        Ok(cluster_view(&membership, &views, PRODUCT_VERSION, election_timeout))
+        self.admit(Access::User, request, from).await?;
+        let (views, health) = self.member.views_and_health().await;
+        let (membership, timeout) = (self.member.show().await, self.member.config.election_timeout);
+        Ok(cluster_view(&membership, &views, &health, PRODUCT_VERSION, timeout).to_string())
     }
 
     /// Checks the permission of the client.
@@ -181,7 +171,4 @@ fn code_of(status: &Status) -> StatusCode {
 }
 
 /// The paths behind `/console` that answer with JSON.
-const CALLS: [&str; 6] = ["/state", "/member", "/token", "/usage", "/traffic", "/top"];
-
-/// One member's view, or why there is none.
-type View = Value;
+const CALLS: [&str; 7] = ["/state", "/health", "/member", "/token", "/usage", "/traffic", "/top"];

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use raft_api::etcdserverpb::AlarmType;
 use raft_runtime::{Membership, NetStats, NodeId, RoleName, SnapshotStats, Status, StorageStats};
 use raft_service::backups::BackupStatus;
-use raft_service::monitoring::failures_tolerated;
 
 use crate::config::CLUSTER_VERSION;
 use crate::member::Member;
@@ -13,14 +12,16 @@ use crate::telemetry::metrics::{Gauge, Histogram};
 
 impl Member {
     /// Updates the gauges. Call this before you export the metrics.
-    pub fn refresh_metrics(&self) {
+    pub async fn refresh_metrics(&self) {
+        let (_, health) = self.views_and_health().await;
+        self.metrics.failures_tolerated.set_count(health.failures_tolerated);
         let measured = self.raft.metrics();
         let (status, network) = (measured.status(), measured.network());
         let metrics = &self.metrics;
         self.refresh_node(&status);
         metrics.proposals_pending.set_count(measured.pending_proposals());
         metrics.heartbeat_send_failures.raise_to(measured.late_heartbeats());
-        self.refresh_membership(&status.membership, &network);
+        self.refresh_membership(&status.membership);
         self.refresh_disk(&measured.storage());
         self.refresh_snapshots(&measured.snapshots());
         self.refresh_network(&network);
@@ -102,17 +103,12 @@ impl Member {
         }
     }
 
-    fn refresh_membership(&self, membership: &Membership, network: &NetStats) {
-        // Only a leader can tell which voters count, and an empty member has not heard it yet.
-        let is_informed = self.leader() != 0 && !self.is_empty();
-        let tolerated =
-            if is_informed { failures_tolerated(&self.raft, membership, network) } else { 0 };
+    fn refresh_membership(&self, membership: &Membership) {
         let metrics = &self.metrics;
         metrics.members.set_count(membership.members().len() as u64);
         metrics.voters.set_count(membership.voters().len() as u64);
         metrics.learners.set_count(membership.learners().count() as u64);
         metrics.is_joint.set_flag(membership.is_joint());
-        metrics.failures_tolerated.set_count(tolerated);
         let me = hexadecimal(self.raft.id());
         let known = membership.members().keys();
         let known = known.map(|node| vec![me.clone(), hexadecimal(*node)]).collect();

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use raft_runtime::{Decision, EntryId, Extent, NodeId, Refusal, RefusalCode, Trouble};
 use raft_service::backups::driver::FirstStart;
+use raft_service::health::too_few_voters;
 use time::OffsetDateTime;
 use tokio::time::sleep;
 
@@ -27,12 +28,19 @@ use crate::member::freshness::Freshness;
 use crate::shell;
 use crate::telemetry::logging::with_names;
 
+/// The page that explains how to recover from a lost quorum.
+pub(super) const QUORUM_GUIDE: &str = "docs/server/quorum-loss.md";
+
 impl Member {
     /// The messages of all troubles that this member knows of.
     pub(crate) fn trouble_messages(&self) -> Vec<String> {
+        self.own_troubles().into_iter().chain(self.stall()).collect()
+    }
+
+    /// The messages of the troubles that the other members can't work out for themselves.
+    pub(super) fn own_troubles(&self) -> Vec<String> {
         let of_node = self.raft.troubles().into_iter().map(|it| self.message(&it));
-        let of_values = self.value_files.troubles().chain(self.quota.index_trouble());
-        of_node.chain(self.stall()).chain(of_values).collect()
+        of_node.chain(self.value_files.troubles()).chain(self.quota.index_trouble()).collect()
     }
 
     /// Why no write commits although there is a leader, if that is so. Reads do not show it,
@@ -63,12 +71,7 @@ impl Member {
         let missing: Vec<_> =
             status.membership.voters().iter().copied().filter(|it| !is_here(*it)).collect();
         (!missing.is_empty() && !status.membership.has_quorum(is_here)).then(|| {
-            format!(
-                "too few voters are connected to elect a leader; start {} or fix the network; if \
-                 those members' disks are lost, see docs/server/quorum-loss.md{}",
-                self.names(&missing),
-                self.connection_errors(&missing)
-            )
+            too_few_voters(&self.names(&missing), QUORUM_GUIDE) + &self.connection_errors(&missing)
         })
     }
 
@@ -258,13 +261,18 @@ impl Member {
 
     /// `n1 (8e9e05c52164694d)`, or the id alone.
     fn name(&self, node: NodeId) -> String {
-        let announced = self.announced.get(node.get()).map(|member| member.name);
-        let mut initial = self.config.initial_member_ids().into_iter();
-        let initial = initial.find_map(|(name, id)| (id.get() == node.get()).then_some(name));
-        match announced.filter(|name| !name.is_empty()).or(initial) {
+        match self.known_name(node) {
             Some(name) => format!("{name} ({:x})", node.get()),
             None => format!("{:x}", node.get()),
         }
+    }
+
+    /// The name that a member has announced, or else its name in `--initial-cluster`.
+    pub(super) fn known_name(&self, node: NodeId) -> Option<String> {
+        let announced = self.announced.get(node.get()).map(|member| member.name);
+        let mut initial = self.config.initial_member_ids().into_iter();
+        let initial = initial.find_map(|(name, id)| (id.get() == node.get()).then_some(name));
+        announced.filter(|name| !name.is_empty()).or(initial)
     }
 
     /// Replaces the library's decimal node IDs in `text` with member names and hexadecimal IDs.

@@ -1,6 +1,7 @@
 //! The console in a browser: permissions and content.
 
 use raft_api::etcdserverpb as pb;
+use raft_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_server::tls::found;
 use raft_tests::{Browser, Cluster, HttpAnswer, Settings, eventually, http, http_with};
 use serde_json::Value;
@@ -24,7 +25,6 @@ fn roles(state: &Value) -> (usize, usize, usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_member_shows_the_whole_cluster() {
     let mut cluster = Cluster::with_members(3).await;
-    // A member that is ready may not have published its client URL yet.
     for member in 0..3 {
         eventually("the member reaches the others", || async {
             let state = state(&cluster, member).await;
@@ -52,6 +52,7 @@ async fn any_member_shows_the_whole_cluster() {
         !page.body.contains("http:") && !page.body.contains("https:"),
         "nothing from elsewhere"
     );
+    assert_eq!(http(port, "GET", "/console/").await.unwrap().body, page.body);
     assert_eq!(http(port, "PUT", "/console/state").await.unwrap().status, 405);
     assert_eq!(http(port, "GET", "/console/none").await.unwrap().status, 404);
 }
@@ -105,8 +106,12 @@ async fn the_console_can_be_switched_off() {
 
 /// A cluster with authentication, in which the user ann has no role.
 pub(crate) async fn locked(members: usize) -> Cluster {
-    let flags = vec!["--bcrypt-cost=4".to_owned()];
-    let cluster = Cluster::start(Settings { members, flags, ..Settings::default() }).await;
+    locked_with(Settings { members, ..Settings::default() }).await
+}
+
+pub(crate) async fn locked_with(mut settings: Settings) -> Cluster {
+    settings.flags.push("--bcrypt-cost=4".to_owned());
+    let cluster = Cluster::start(settings).await;
     let client = cluster.client(0);
     for (name, password) in [("root", "top"), ("ann", "a: secret")] {
         let (name, password) = (name.to_owned(), password.to_owned());
@@ -120,7 +125,7 @@ pub(crate) async fn locked(members: usize) -> Cluster {
 }
 
 /// With authentication, every user can see the console, like the status of a member, and other
-/// clients cannot; a token of one member is valid for the views of all.
+/// clients cannot.
 #[tokio::test(flavor = "multi_thread")]
 async fn with_authentication_the_console_requires_a_user() {
     let cluster = locked(3).await;
@@ -140,7 +145,7 @@ async fn with_authentication_the_console_requires_a_user() {
     let given = ask(token, &[("authorization", "Basic YW5uOmE6IHNlY3JldA==")]).await;
     let given: Value = serde_json::from_str(&given.body).unwrap();
     let given = given["token"].as_str().unwrap();
-    eventually("the token is valid at all members", || async {
+    eventually("the user sees all members", || async {
         let answer = ask(("GET", "/console/state"), &[("token", given)]).await;
         assert_eq!(answer.status, 200, "{}", answer.body);
         let state = serde_json::from_str(&answer.body).unwrap();
@@ -175,8 +180,17 @@ async fn an_election_appears_on_the_page() {
     let bands = browser.run("return document.querySelectorAll('#lanes .leader').length").await;
     assert_eq!(bands, 2, "each leader has a band on the time line");
 
+    cluster.restart(leader).await;
+    browser.click("#kinds label:nth-of-type(1)").await;
+    browser.shows("#events", &format!("{} is back after a restart.", name(leader))).await;
+    let events = browser.text("#events").await;
+    let since_restart = events.split("is back").next().unwrap();
+    assert!(!since_restart.contains(&format!("{} stepped down", name(leader))), "{events}");
+
     cluster.kill(witness).await;
     browser.shows("#lost", &format!("{} is not responding.", name(witness))).await;
+    let title = browser.run("return document.title").await;
+    assert!(title.as_str().unwrap().starts_with("Out of date"), "{title}");
     cluster.restart(witness).await;
     eventually("the page goes on", || async {
         let printed = browser.text("#lost").await;
@@ -210,6 +224,7 @@ async fn the_page_starts_with_a_table_of_members() {
     cluster.kill(2).await;
     browser.shows("#headline", "No quorum. n2 and n3 are unreachable.").await;
     browser.shows("#situation", "Writes need 2 of the 3 voters").await;
+    browser.shows("#situation", "Start n2 and n3 or fix the network").await;
     browser.shows(&cell(1, 2), "Unreachable").await;
     browser.shows(&cell(1, 3), &cluster.url(1)).await;
     browser.shows(&cell(0, 6), "B").await;
@@ -269,7 +284,7 @@ async fn the_page_shows_entries_in_flight() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_has_a_form_to_sign_in() {
     let Some(browser) = Browser::start().await else { return };
-    let cluster = locked(1).await;
+    let mut cluster = locked(1).await;
     browser.open(&format!("{}/console", cluster.url(0))).await;
     browser.shows("#sign-in", "Sign in").await;
     browser.write("[name=name]", "ann").await;
@@ -282,17 +297,94 @@ async fn the_page_has_a_form_to_sign_in() {
     browser.shows("#headline", "n1 is the leader.").await;
     browser.shows("#usage", "Only users with the root role").await;
     browser.shows("#top", "Only users with the root role").await;
+
+    let sign_in = async || {
+        browser.run("document.getElementById('sign-in').reset()").await;
+        browser.write("[name=name]", "ann").await;
+        browser.write("[name=password]", "a: secret").await;
+        browser.click("#sign-in button").await;
+    };
+    browser.click("#sign-out").await;
+    browser.shows("#sign-in", "Sign in").await;
+    sign_in().await;
+    browser.shows("#headline", "n1 is the leader.").await;
+
+    // The member forgets its tokens.
+    cluster.kill(0).await;
+    cluster.restart(0).await;
+    browser.shows("#refused", "Your session has ended.").await;
+    cluster.kill(0).await;
+    sign_in().await;
+    browser.shows("#refused", "this member is not responding").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_viewer_who_cannot_sign_in_without_a_quorum_gets_the_remedy() {
+    let Some(browser) = Browser::start().await else { return };
+    let mut cluster = locked(2).await;
+    // The member must know that authentication is on before it loses its quorum.
+    let port = cluster.ports().client(0);
+    assert_eq!(http(port, "GET", "/console/state").await.unwrap().status, 401);
+    cluster.kill(1).await;
+    browser.open(&format!("{}/console", cluster.url(0))).await;
+    browser.shows("#outage", "No quorum.").await;
+    browser.shows("#outage", "docs/server/quorum-loss.md").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_warns_about_the_quota_and_shows_that_an_alarm_blocks_writes() {
+    let Some(browser) = Browser::start().await else { return };
+    let flags = vec!["--quota-backend-bytes=100000".to_owned()];
+    let cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
+    let client = cluster.client(0);
+    client.write("k", &"v".repeat(90_000)).await.unwrap();
+    browser.open(&format!("{}/console", cluster.url(0))).await;
+    browser.shows("#situation", "more than 80% of its quota. Delete keys").await;
+    browser.shows("#size:has(progress.wait)", "quota").await;
+
+    let (action, alarm) = (AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
+    client.alarm(pb::AlarmRequest { action, alarm, member_id: 0 }).await.unwrap();
+    browser.shows("#headline", "Writes are blocked.").await;
+    browser.shows("#situation", "raftctl alarm disarm").await;
+    browser.shows("#size:has(progress.wrong)", "quota").await;
+}
+
+/// The test replaces the leader's term and counts. One slow write separates the two leaders'
+/// counts, so subtracting them would give a median of a second.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_latency_of_a_new_leader_does_not_depend_on_the_previous_one() {
+    const COUNTS: &str = "
+        const real = fetch;
+        window.reign = { term: 100, count: 10, buckets: [[0.002, 10], [2, 10], [null, 10]] };
+        window.fetch = async (...request) => {
+            const answer = await (await real(...request)).json();
+            for (const view of Object.values(answer.views ?? {})) {
+                view.term = reign.term;
+                for (const name in view.stages) view.stages[name] = reign;
+            }
+            return Response.json(answer);
+        }";
+    let Some(browser) = Browser::start().await else { return };
+    let cluster = Cluster::with_members(1).await;
+    browser.open(&format!("{}/console", cluster.url(0))).await;
+    browser.run(COUNTS).await;
+    browser.shows("#identity", "Term 100").await;
+    browser
+        .run("reign = { term: 101, count: 11, buckets: [[0.002, 10], [2, 11], [null, 11]] }")
+        .await;
+    browser.shows("#identity", "Term 101").await;
+    assert_eq!(browser.text("#stages li:nth-child(2) b").await, "1.1 ms");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_descends_into_prefixes_and_shows_keys_as_text() {
     let Some(browser) = Browser::start().await else { return };
     let cluster = Cluster::with_members(1).await;
-    cluster.client(0).write("jobs/<img src=x>\u{202e}", "v").await.unwrap();
+    cluster.client(0).write("it's \"jobs\"/<img src=x>\u{202e}", "v").await.unwrap();
     browser.open(&format!("{}/console", cluster.url(0))).await;
-    browser.shows("#usage", "jobs/").await;
+    browser.shows("#usage", r#"it's "jobs"/"#).await;
     browser.click("#usage td button").await;
-    browser.shows("#usage", r"jobs/<img src=x>\u{202e}").await;
+    browser.shows("#usage", r"/<img src=x>\u{202e}").await;
     assert_eq!(browser.run("return document.images.length").await, 0);
     let passes = "return performance.getEntries().filter((it) => /usage\\?/.test(it.name)).length";
     assert_eq!(browser.run(passes).await, 2, "the page measures once, and once for the click");

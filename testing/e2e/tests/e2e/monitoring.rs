@@ -4,6 +4,7 @@
 
 mod alerts;
 mod conditions;
+mod health;
 mod phrases;
 mod service;
 

@@ -8,14 +8,33 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::request::Parts;
 use raft_api::tonic::Status;
-use raft_api::usagepb::{Space, SpaceRequest, Traffic};
+use raft_api::usagepb::{Space, SpaceRequest, TopResponse, Traffic};
+use raft_service::health::{Views, ask_peers};
 use serde_json::{Value, json};
 
-use super::{Console, View};
+use super::Console;
 use crate::api::Api;
 use crate::auth::{Access, Caller};
+use crate::member::Member;
+use crate::member::freshness::Freshness;
 use crate::telemetry::text::readable;
 use crate::telemetry::usage::PREFIX_BYTES_MAX;
+
+/// The topic under which members ask each other for their traffic.
+const TRAFFIC_TOPIC: &str = "raft-server/traffic";
+
+/// Sends this member's traffic to the members that ask for it, which check their own viewers.
+pub(crate) async fn share_traffic(member: Arc<Member>) {
+    if !member.config.clients.has_console {
+        return;
+    }
+    let (mut requests, api) = (member.raft.serve_topic(TRAFFIC_TOPIC), Api(member));
+    while let Some(request) = requests.next().await {
+        if let Ok(top) = api.busiest().await {
+            request.respond(traffic_view(&top).to_string());
+        }
+    }
+}
 
 impl Console {
     /// The space below a prefix. The query is that prefix in base64, because a key need not be
@@ -57,12 +76,16 @@ impl Console {
         from: SocketAddr,
     ) -> Result<String, Status> {
         let caller = self.admit_root(request, from).await?;
-        let (caller, members) = (caller.as_ref(), self.member.show().await.members);
-        let mut views =
-            self.others_for_traffic.ask(&self.member, &members, "/console/traffic", caller).await;
+        // A member that is cut off may not know that the caller has lost the root role.
+        let mut views = if self.member.freshness() == Freshness::Current {
+            ask_peers(&self.member.raft, TRAFFIC_TOPIC).await
+        } else {
+            Views::new()
+        };
         // This comes last, because it checks the caller again after all waiting.
-        views.insert(format!("{:x}", self.member.id()), self.traffic(caller).await?);
-        Ok(json!(views).to_string())
+        views.insert(self.member.raft.id(), self.traffic(caller.as_ref()).await?);
+        let by_id = views.into_iter().map(|(node, view)| (format!("{:x}", node.get()), view));
+        Ok(by_id.collect::<Value>().to_string())
     }
 
     async fn admit_root(
@@ -74,11 +97,14 @@ impl Console {
         self.admit(Access::Root, request, from).await
     }
 
-    async fn traffic(&self, caller: Option<&Caller>) -> Result<View, Status> {
-        let top = Api(Arc::clone(&self.member)).top_for(caller).await?;
-        let rows = |rows: &[Traffic]| rows.iter().map(traffic_row).collect::<Value>();
-        Ok(json!({ "prefixes": rows(&top.prefixes), "clients": rows(&top.clients) }))
+    async fn traffic(&self, caller: Option<&Caller>) -> Result<Value, Status> {
+        Ok(traffic_view(&Api(Arc::clone(&self.member)).top_for(caller).await?))
     }
+}
+
+fn traffic_view(top: &TopResponse) -> Value {
+    let rows = |rows: &[Traffic]| rows.iter().map(traffic_row).collect::<Value>();
+    json!({ "prefixes": rows(&top.prefixes), "clients": rows(&top.clients) })
 }
 
 fn space_row(space: &Space) -> Value {
