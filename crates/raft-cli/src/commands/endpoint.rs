@@ -9,7 +9,8 @@ use raft_api::etcdserverpb::{
     AlarmMember, AlarmRequest, HashKvRequest, RangeRequest, StatusRequest, StatusResponse,
 };
 use raft_api::health::HealthCheckRequest;
-use tonic::{Code, Response, Status};
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Extensions, Request, Response, Status};
 
 use crate::client::{Client, Connection, EndpointResult};
 use crate::commands::kv::Consistency;
@@ -86,13 +87,14 @@ pub(crate) async fn run(
 
 /// Runs `endpoint status`.
 async fn status(client: &Client, format: Format, args: &StatusArgs) -> Result<Report, CliError> {
-    let (responses, problems) = request_statuses(client, args).await?;
+    let (responses, problems) = request_statuses(client, args, &MetadataMap::new()).await?;
     let server = common_server(&responses);
     let statuses = responses.into_iter().map(|(endpoint, response)| EndpointStatus {
         endpoint,
         status: response.into_inner(),
         identity: None,
         warnings: Vec::new(),
+        health: None,
     });
     let statuses = Statuses(statuses.collect());
     Ok(Report::with_problems(&ForService::statuses(&statuses, server), format, problems))
@@ -109,9 +111,14 @@ pub(crate) fn common_server<T>(responses: &[(Endpoint, Response<T>)]) -> Server 
 pub(crate) async fn request_statuses(
     client: &Client,
     args: &StatusArgs,
+    metadata: &MetadataMap,
 ) -> Result<(Vec<(Endpoint, Response<StatusResponse>)>, Vec<String>), CliError> {
     let Targets { client, mut problems } = targets(client, args.cluster).await?;
-    let call = |to: Connection| async move { to.maintenance().status(StatusRequest {}).await };
+    let metadata = metadata.clone();
+    let call = move |to: Connection| {
+        let request = Request::from_parts(metadata.clone(), Extensions::new(), StatusRequest {});
+        async move { to.maintenance().status(request).await }
+    };
     let responses = collect_responses(client.each(call).await, &mut problems);
     for (endpoint, response) in &responses {
         if let Some(Ok(text)) =
@@ -250,7 +257,7 @@ fn targets_in(client: &Client, Listing { server, list }: Listing) -> Targets {
                 }
             });
         }
-        for url in member.client_urls {
+        for url in client.usable_urls(member.client_urls) {
             match url.parse::<Endpoint>() {
                 // Every member may listen on 127.0.0.1 of its own machine. The one that responds
                 // there must not vouch for the others.

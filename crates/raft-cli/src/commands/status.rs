@@ -1,24 +1,29 @@
-//! `status`: the output of `endpoint status`, plus each member's name, raftd version, and
-//! warnings.
+//! `status`: the output of `endpoint status`, plus each member's name and raftd version, and the
+//! cluster's health as that member has worked it out.
 //!
-//! Since version 0.4, a member sends these with its status. Older members and etcd don't, so they
-//! are asked for their member list and their `/version` page instead.
+//! Since version 0.4, a member sends its name and version with its status. Older members and etcd
+//! don't, so they are asked for their member list and their `/version` page instead. The health
+//! comes only from version 0.5 and later, and nothing here guesses it for the others.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
 
 use raft_api::etcdserverpb::{MemberListRequest, StatusResponse};
-use raft_api::{NAME_HEADER, VERSION_HEADER, WARNING_HEADER};
+use raft_api::{
+    CONDITION_HEADER, HEALTH_HEADER, NAME_HEADER, SUMMARY_HEADER, TOLERATED_HEADER, VERSION_HEADER,
+    WARNING_HEADER,
+};
 use serde_json::Value;
 use tokio::time::timeout;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 
 use crate::client::{Client, Connection};
 use crate::commands::endpoint::{StatusArgs, common_server, request_statuses};
 use crate::error::CliError;
 use crate::output::quote::escaped;
-use crate::output::responses::{EndpointStatus, ForService, Identity, Statuses};
-use crate::output::{Format, Report, eprint_line};
+use crate::output::responses::{ClusterHealth, EndpointStatus, ForService, Identity, Statuses};
+use crate::output::{Format, Report};
 
 /// The time limit for each extra request. The status is more urgent than these details.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
@@ -29,7 +34,9 @@ pub(crate) async fn run(
     format: Format,
     args: &StatusArgs,
 ) -> Result<Report, CliError> {
-    let (responses, problems) = request_statuses(client, args).await?;
+    let mut metadata = MetadataMap::new();
+    metadata.insert(HEALTH_HEADER, MetadataValue::from_static("true"));
+    let (responses, problems) = request_statuses(client, args, &metadata).await?;
     let server = common_server(&responses);
     let unidentified = responses.iter().filter(|(_, response)| identity_in(response).is_none());
     let unidentified = unidentified.map(|(endpoint, _)| endpoint.clone()).collect();
@@ -37,20 +44,51 @@ pub(crate) async fn run(
     let statuses = responses.into_iter().map(|(endpoint, response)| {
         let identity = identity_in(&response).or_else(|| looked_up.next()?.result.ok());
         let identity = Some(identity.unwrap_or_default());
-        let warnings = warnings_in(&response);
-        EndpointStatus { endpoint, status: response.into_inner(), identity, warnings }
+        let (warnings, health) = (texts_in(&response, WARNING_HEADER), health_in(&response));
+        EndpointStatus { endpoint, status: response.into_inner(), identity, warnings, health }
     });
     let statuses = Statuses(statuses.collect());
-    // Several members may send the same warning.
-    let warnings: BTreeSet<_> = statuses.0.iter().flat_map(|status| &status.warnings).collect();
-    for warning in warnings {
-        eprint_line(format_args!("warning: {}", escaped(warning.as_bytes())));
-    }
-    Ok(Report::with_problems(&ForService::statuses(&statuses, server), format, problems))
+    let mut report =
+        Report::with_problems(&ForService::statuses(&statuses, server), format, problems);
+    report.notes.extend(notes(&statuses.0).iter().map(|note| escaped(note.as_bytes())));
+    Ok(report)
 }
 
-fn warnings_in(response: &Response<StatusResponse>) -> Vec<String> {
-    let values = response.metadata().get_all_bin(WARNING_HEADER);
+/// Returns the summary and the warnings. What several members agree on appears only once.
+fn notes(statuses: &[EndpointStatus]) -> Vec<String> {
+    let (mut summaries, mut warnings) = (Vec::new(), Vec::new());
+    for status in statuses {
+        match status.health.as_ref().filter(|health| !health.summary.is_empty()) {
+            Some(health) => {
+                summaries.push((&status.endpoint, &health.summary));
+                warnings.extend(&health.conditions);
+            }
+            None => warnings.extend(&status.warnings),
+        }
+    }
+    let mut notes: Vec<String> = match &summaries[..] {
+        [(_, first), rest @ ..] if rest.iter().all(|(_, other)| other == first) => {
+            vec![(*first).clone()]
+        }
+        _ => summaries.iter().map(|(endpoint, summary)| format!("{endpoint}: {summary}")).collect(),
+    };
+    let mut seen = BTreeSet::new();
+    warnings.retain(|warning| seen.insert(*warning));
+    notes.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+    notes
+}
+
+fn health_in(response: &Response<StatusResponse>) -> Option<ClusterHealth> {
+    let tolerated = response.metadata().get(TOLERATED_HEADER)?;
+    Some(ClusterHealth {
+        failures_tolerated: tolerated.to_str().ok()?.parse().ok()?,
+        summary: texts_in(response, SUMMARY_HEADER).concat(),
+        conditions: texts_in(response, CONDITION_HEADER),
+    })
+}
+
+fn texts_in(response: &Response<StatusResponse>, key: &str) -> Vec<String> {
+    let values = response.metadata().get_all_bin(key);
     let texts = values.iter().filter_map(|value| value.to_bytes().ok());
     texts.map(|text| String::from_utf8_lossy(&text).into_owned()).collect()
 }

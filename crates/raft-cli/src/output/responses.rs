@@ -288,6 +288,17 @@ pub(crate) struct EndpointStatus {
     pub(crate) identity: Option<Identity>,
     /// The member's warnings. Always empty for `endpoint status`.
     pub(crate) warnings: Vec<String>,
+    /// `None` for `endpoint status`, and for etcd and members before version 0.5.
+    pub(crate) health: Option<ClusterHealth>,
+}
+
+/// The health of the cluster, as one member has worked it out.
+#[derive(Debug)]
+pub(crate) struct ClusterHealth {
+    pub(crate) failures_tolerated: u64,
+    /// Empty if the member can't check the caller's permission.
+    pub(crate) summary: String,
+    pub(crate) conditions: Vec<String>,
 }
 
 /// A member's name and its version of raftd. Each is empty if it's unknown.
@@ -313,20 +324,29 @@ impl Printable for Statuses {
     }
 
     fn json(&self) -> Value {
-        let entry = |EndpointStatus { endpoint, status, identity, warnings }: &EndpointStatus| {
-            Object::new()
-                .with_always("Endpoint", endpoint.to_string())
-                .with_always("Status", json::message(status))
-                .with("Name", identity.as_ref().map(|identity| identity.name.as_str()))
-                .with("RaftdVersion", identity.as_ref().map(|identity| &*identity.raftd_version))
-                .with("Warnings", warnings.clone())
-                .done()
-        };
+        let entry =
+            |EndpointStatus { endpoint, status, identity, warnings, health }: &EndpointStatus| {
+                let object = Object::new()
+                    .with_always("Endpoint", endpoint.to_string())
+                    .with_always("Status", json::message(status))
+                    .with("Name", identity.as_ref().map(|identity| identity.name.as_str()))
+                    .with(
+                        "RaftdVersion",
+                        identity.as_ref().map(|identity| &*identity.raftd_version),
+                    )
+                    .with("Warnings", warnings.clone());
+                let Some(health) = health else { return object.done() };
+                object
+                    .with_always("FailuresTolerated", health.failures_tolerated)
+                    .with("Summary", health.summary.as_str())
+                    .with("Conditions", health.conditions.clone())
+                    .done()
+            };
         self.0.iter().map(entry).collect()
     }
 
     fn fields(&self, out: &mut Fields) {
-        for EndpointStatus { endpoint, status, identity, warnings } in &self.0 {
+        for EndpointStatus { endpoint, status, identity, warnings, health } in &self.0 {
             out.header(status.header.as_ref());
             out.text("Version", &status.version);
             out.text("StorageVersion", &status.storage_version);
@@ -352,6 +372,11 @@ impl Printable for Statuses {
             }
             for warning in warnings {
                 out.text("Warning", warning);
+            }
+            if let Some(health) = health {
+                out.plain("FailuresTolerated", health.failures_tolerated);
+                out.text("Summary", &health.summary);
+                health.conditions.iter().for_each(|condition| out.text("Condition", condition));
             }
             out.gap();
         }

@@ -217,7 +217,13 @@ fn statuses() -> Statuses {
         ..StatusResponse::default()
     };
     let endpoint = "127.0.0.1:23790".parse().unwrap();
-    Statuses(vec![EndpointStatus { endpoint, status, identity: None, warnings: Vec::new() }])
+    Statuses(vec![EndpointStatus {
+        endpoint,
+        status,
+        identity: None,
+        warnings: Vec::new(),
+        health: None,
+    }])
 }
 
 #[test]
