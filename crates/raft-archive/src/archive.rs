@@ -9,7 +9,8 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::chain::Chains;
 use crate::piece::{FULL_FOLDER, LOG_BYTES_MAX, LOG_FOLDER, read_log};
-use crate::seal::{File, SEAL_FOLDER, SHARED, Stored};
+use crate::restore::Branch;
+use crate::seal::{File, SEAL_FOLDER, Stored};
 use crate::{
     Catalogue, Content, Error, Piece, Position, Recipients, Store, format_time, parse_time,
 };
@@ -31,14 +32,17 @@ pub struct Archive {
 pub struct History {
     archive: Archive,
     name: String,
+    /// The branch that this value is limited to, if two clusters have written to the series.
+    pub(crate) branch: Option<Arc<Branch>>,
 }
 
 /// Limits on how many full backups to keep, and for how long.
 ///
-/// The commands that follow a full backup are kept for as long as that backup is.
+/// Each full backup records the retention that it was written with, and later settings don't
+/// shorten it. The commands that follow a full backup are kept for as long as that backup is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// The maximum number of full backups, or zero for no limit.
+    /// How many full backups with this same retention to keep, or zero for no limit.
     pub count: usize,
     /// How far back you want to be able to restore, or zero for no limit. If `count` is reached
     /// first, it takes priority.
@@ -115,7 +119,7 @@ impl Archive {
 
     /// Returns the backup series with this name. The series doesn't have to exist yet.
     pub fn history(&self, name: &str) -> History {
-        History { archive: self.clone(), name: name.to_owned() }
+        History { archive: self.clone(), name: name.to_owned(), branch: None }
     }
 }
 
@@ -162,6 +166,13 @@ impl History {
     /// Returns the name of the series, which is also the name of its folder.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns what to pass as `--history` to read these backups. That's the name of the series,
+    /// followed by `@` and an ID if this is one of several [branches](Self::branches).
+    pub fn label(&self) -> String {
+        let id = self.branch.as_ref().map(|branch| format!("@{:08x}", branch.id));
+        format!("{}{}", self.name, id.unwrap_or_default())
     }
 
     /// Lists all full backups and log files in the series.
@@ -216,6 +227,9 @@ impl History {
     /// Lists all full backups, and the commands from an entry on, which can be
     /// [`FROM_NEWEST_FULL`].
     pub(crate) fn files(&self, from: u64) -> Result<Listing, Error> {
+        if let Some(branch) = &self.branch {
+            return Ok(Listing { from: 0, files: branch.files.clone() });
+        }
         let fulls = self.list(FULL_FOLDER, 0)?;
         let from =
             if from == FROM_NEWEST_FULL { fulls.last().map_or(0, |it| it.end.index) } else { from };
@@ -241,6 +255,12 @@ impl History {
     /// Fails if the place of the store is gone, such as a volume that is not mounted.
     pub(crate) fn must_be_reachable(&self) -> Result<(), Error> {
         self.archive.store.folders().map(drop).map_err(Error::of("list", "the backup series"))
+    }
+
+    /// Fails if the folder of a series that has had files is gone.
+    pub(crate) fn must_be_mounted(&self) -> Result<(), Error> {
+        let result = self.archive.store.must_be_mounted(&self.name);
+        result.map_err(Error::of("find", "the backup series"))
     }
 
     fn names(&self, folder: &str, index: u64) -> Result<Vec<(String, u64)>, Error> {
@@ -318,17 +338,6 @@ impl History {
         checked.map(|_| stored).map_err(Error::of("verify", &path))
     }
 
-    /// Tells the cluster that stays in this history that another one has its past there too.
-    pub(crate) fn mark_shared(&self, origin: &str) -> Result<(), Error> {
-        self.write_line(&format!("{}/{SEAL_FOLDER}/{SHARED}", self.name), origin)
-    }
-
-    /// Returns whether the series is marked as shared. That happens when a cluster and its clone
-    /// have both written to the series, and one of them has noticed.
-    pub fn is_shared(&self) -> Result<bool, Error> {
-        Ok(self.names(SEAL_FOLDER, u64::MAX)?.iter().any(|(name, _)| name == SHARED))
-    }
-
     /// Compares a new file with what was uploaded.
     pub(crate) fn read_back(
         &self,
@@ -352,14 +361,8 @@ impl History {
 
     pub(crate) fn write_seal(&self, file: &File, origin: &str) -> Result<(), Error> {
         let path = self.seal_path(file).expect("a keeper makes a seal for each upload");
-        self.write_line(&path, origin)
-    }
-
-    fn write_line(&self, path: &str, line: &str) -> Result<(), Error> {
-        self.archive
-            .store
-            .put(path, &mut |out| writeln!(out, "{line}"))
-            .map_err(Error::of("write", path))
+        let written = self.archive.store.put(&path, &mut |out| writeln!(out, "{origin}"));
+        written.map_err(Error::of("write", &path))
     }
 
     /// Deletes files and their seals. The commands go first: a full backup that is left makes the
@@ -385,7 +388,8 @@ impl History {
     /// `verified` is the full backup that you just wrote. It's always kept, and its timestamp
     /// serves as the current time.
     ///
-    /// Prefer [`Keeper`](crate::Keeper), which doesn't rely on a single clock to decide what's old.
+    /// This is how version 0.2 pruned. Prefer [`Keeper`](crate::Keeper), which keeps each backup
+    /// for its own retention and doesn't rely on a single clock to decide what's old.
     pub fn prune(&self, retention: Retention, verified: &Piece) -> Result<usize, Error> {
         let mut fulls = self.list(FULL_FOLDER, 0)?;
         let too_many = fulls.len().saturating_sub(retention.count);

@@ -15,6 +15,9 @@ use crate::piece::checksum;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recipients(Vec<String>);
 
+const NO_KEYS: &str =
+    "it's empty; set a public key from age-keygen, or remove the setting to turn encryption off";
+
 /// The private keys that decrypt backup files. The default is an empty set.
 #[derive(Default)]
 pub struct Identities {
@@ -48,13 +51,15 @@ impl Recipients {
     /// # Errors
     ///
     /// Fails if a key is invalid. The message never includes the key, in case it's a private key
-    /// that was passed by mistake.
+    /// that was passed by mistake. An empty list is an error too, so that a missing value can't
+    /// turn encryption off. Use [`Recipients::default`] for that.
     pub fn parse<'a>(keys: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
         let recipients = Self(keys.into_iter().map(str::to_owned).collect());
         let expected = "expected public keys from age-keygen, which begin with age1";
-        if !recipients.is_empty() {
-            recipients.encryptor().map_err(|cause| format!("{cause}: {expected}"))?;
+        if recipients.is_empty() {
+            return Err(NO_KEYS.to_owned());
         }
+        recipients.encryptor().map_err(|cause| format!("{cause}: {expected}"))?;
         Ok(recipients)
     }
 
@@ -123,15 +128,15 @@ type Reader<'a> = Box<dyn Read + Send + 'a>;
 mod without_age {
     #![expect(clippy::unused_self, reason = "the signatures are those with the feature")]
 
-    use super::{Content, Identities, Reader, Recipients, Write, io};
+    use super::{Content, Identities, NO_KEYS, Reader, Recipients, Write, io};
 
     const MISSING: &str =
         "this binary was built without encryption support; rebuild it with --features age";
 
     impl Recipients {
-        /// Accepts only an empty list of keys, because the `age` feature is disabled.
+        /// Always fails, because the `age` feature is disabled.
         pub fn parse<'a>(keys: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
-            keys.into_iter().next().map_or_else(|| Ok(Self::default()), |_| Err(MISSING.to_owned()))
+            Err(keys.into_iter().next().map_or(NO_KEYS, |_| MISSING).to_owned())
         }
 
         pub(crate) fn encrypt(&self, out: &mut dyn Write, content: Content<'_>) -> io::Result<()> {
@@ -160,6 +165,7 @@ mod tests {
         let of = |keys: [&str; 2]| Recipients(keys.map(str::to_owned).to_vec()).fingerprint();
         assert!(of(["a", "b"]) == of(["B", "a"]) && of(["a", "b"]) != of(["a", "c"]));
         assert!(Recipients::parse(["age1"]).is_err() && Identities::parse(b"# none").is_err());
+        assert_eq!(Recipients::parse([]).unwrap_err(), NO_KEYS);
         assert!(Identities::default().decrypt(Box::new(io::empty())).is_err());
         assert_eq!(format!("{:?}", Identities::default()), "Identities { .. }");
     }

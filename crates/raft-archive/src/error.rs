@@ -92,6 +92,19 @@ pub enum Error {
         /// The affected file and what's wrong with it.
         cause: String,
     },
+    /// Two clusters have written to the series, and the target isn't in their common past.
+    #[error(
+        "a cluster and its clone or rolled-back copy both wrote to this backup series{}; choose a \
+         branch with {}",
+        .common.map(|at| format!(", and they differ after {at}")).unwrap_or_default(),
+        .branches.join(" or ")
+    )]
+    Branches {
+        /// The last point that all branches have in common, if the backups show one.
+        common: Option<Position>,
+        /// For each branch, the option that selects it and a description.
+        branches: Vec<String>,
+    },
     /// A [`Point`](crate::Point) doesn't identify a backup series, or its keys are unusable. The
     /// string gives the cause and the remedy.
     #[error("{0}")]

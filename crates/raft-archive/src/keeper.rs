@@ -75,10 +75,9 @@ use crate::{Archive, History, Tail};
 /// and never while the member is stopping. Progress isn't stored, so a restarted member starts
 /// over, and a restarted leader starts with the full backup.
 ///
-/// A cluster that finds another cluster's writes in its series moves to a new series. It prunes
-/// nothing until it has written `seal/shared` in the old one. A leader that no longer has the
-/// entries to compare can't tell that the writes are foreign, so it continues the series after a
-/// gap.
+/// A cluster that finds another cluster's writes in its series moves to a new series. A leader that
+/// no longer has the entries to compare can't tell that the writes are foreign, so it continues the
+/// series after a gap.
 ///
 /// # Examples
 ///
@@ -130,8 +129,8 @@ pub struct Keeper {
     is_starting_series: bool,
     due_backup: Option<DueBackup>,
     alarms: Alarms,
-    /// A series in which we found another cluster's files, until we have marked it as shared.
-    series_to_mark: Option<History>,
+    /// Whether we have committed a seed, after which no other cluster takes our files for its own.
+    seed: Progress,
     shutdown: Option<Shutdown>,
     /// Whether a file that appeared a moment ago has entries that this member hasn't applied yet.
     is_awaiting_entries: bool,
@@ -220,7 +219,7 @@ impl Keeper {
             is_starting_series: false,
             due_backup: None,
             alarms: Alarms::default(),
-            series_to_mark: None,
+            seed: Progress::Needed,
             shutdown: None,
             is_awaiting_entries: false,
         }
@@ -254,6 +253,7 @@ impl Keeper {
             self.series = facts.history.as_deref().map(|name| self.archive.history(name));
             self.view = View::new(self.view.keys);
             self.pruning = Pruning::default();
+            self.seed = Progress::Needed;
             self.start_over();
         }
         if facts.leads != self.leader_term {
@@ -290,8 +290,6 @@ impl Keeper {
                 self.next_log(facts)?
             }
             Work::Full if self.may_write(facts) => return self.next_full_job(facts),
-            // Marking comes before pruning, so we delete nothing until the mark is stored.
-            Work::Prune if self.series_to_mark.is_some() => return self.mark_shared_job(facts),
             Work::Prune if self.may_write(facts) && !self.is_stopping() => {
                 self.next_pruning(facts)?
             }
@@ -334,7 +332,15 @@ impl Keeper {
 
     /// Wraps a call in a task, or returns `None` if the cluster has no series yet.
     fn task(&self, work: Work, call: Call, facts: &Facts) -> Option<Task> {
-        Some(Task { series: self.series.clone()?, origin: facts.origin.clone(), work, call })
+        let must_exist = facts.was_series_stored || self.stored_series().is_some();
+        let (series, origin) = (self.series.clone()?, facts.origin.clone());
+        Some(Task { series, must_exist, origin, work, call })
+    }
+
+    /// Returns the name of the current series if this scheduler has seen files in it. Remember that
+    /// across restarts, and report it in [`Facts::was_series_stored`].
+    pub fn stored_series(&self) -> Option<&str> {
+        self.series.as_ref().filter(|_| self.view.has_had_files).map(History::name)
     }
 
     /// Counts a failure and tells the operator about it.

@@ -42,6 +42,10 @@
 //! * **Overlaps are harmless, and gaps are detected.** Two leaders may write the same entries. A
 //!   running hash of the commands links each file to the previous one, so a restore never joins
 //!   files from two different clusters.
+//! * **A restore never chooses between two clusters.** If a cluster and its clone have both written
+//!   to a series, you must name one of the [branches](History::branches).
+//! * **A backup is kept for the retention that it was written with.** Only [`History::trim`]
+//!   deletes it earlier.
 //! * **A restore needs neither a clock nor a server.** It applies the commands to a full backup and
 //!   checks the revision after each command.
 //! * **A cluster writes to only one series.** A new cluster leaves an old cluster's backups alone.
@@ -60,6 +64,7 @@
 //! | `piece.rs`, `seal.rs` | The files and their names |
 //! | `chain.rs`, `catalogue.rs` | How the files link up, and which entries they cover |
 //! | `archive.rs`, `restore.rs` | Reading, writing, and restoring a series |
+//! | `trim.rs` | Deleting backups at the operator's request |
 //! | `store.rs`, `encryption.rs` | Backup locations and encryption |
 //! | `writer.rs` | The writer that version 0.2 used |
 //!
@@ -76,6 +81,7 @@ mod restore;
 mod seal;
 mod store;
 mod tail;
+mod trim;
 mod writer;
 
 pub use self::archive::{Archive, History, Retention};
@@ -84,7 +90,7 @@ pub use self::encryption::{Identities, Recipients};
 pub use self::error::Error;
 pub use self::keeper::{Done, Event, Facts, Job, Keeper, Peer, Report, Schedule, Task, Work};
 pub use self::piece::{Piece, Position, format_time, parse_time};
-pub use self::restore::{Audit, Point, Purpose, Replay, Replayed, Target, Verified};
+pub use self::restore::{Audit, Branches, Point, Purpose, Replay, Replayed, Target, Verified};
 pub use self::store::{Content, Location, Store};
 pub use self::tail::{ServiceEntry, Tail};
 pub use self::writer::{Cause, Writer};

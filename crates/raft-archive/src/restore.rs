@@ -5,6 +5,8 @@
 //! or an error.
 
 mod audit;
+mod branches;
+mod fork;
 mod plan;
 mod point;
 mod time;
@@ -16,6 +18,8 @@ use std::io::{self, ErrorKind, Read};
 use bytes::Bytes;
 
 pub use self::audit::Audit;
+pub(crate) use self::branches::Branch;
+pub use self::branches::Branches;
 pub use self::point::{Point, Purpose};
 pub use self::verify::Verified;
 use crate::archive::FROM_NEWEST_FULL;
@@ -100,7 +104,8 @@ impl History {
     /// # Errors
     ///
     /// Fails if the target can't be reached, for example because entries are missing
-    /// ([`Error::Gap`]) or the backup location keeps failing ([`Error::Store`]).
+    /// ([`Error::Gap`]) or the backup location keeps failing ([`Error::Store`]). Also fails if two
+    /// clusters have written to the series and may disagree about the target ([`Error::Branches`]).
     ///
     /// # Examples
     ///
@@ -157,7 +162,10 @@ impl History {
     ) -> Result<(Replayed, Run<'a>), Error> {
         let (mut files, mut attempts) = (self.all_files(state)?, 1..ATTEMPTS);
         loop {
-            let mut run = Run { wants_digest, ..Run::new(self, target, keys, files.clone()) };
+            let branches = self.branches_in(&files, keys, state)?;
+            branches.check_target(target)?;
+            let usable = branches.files_for(target).unwrap_or(&files).to_vec();
+            let mut run = Run { wants_digest, ..Run::new(self, target, keys, usable) };
             let result = run.restore(state);
             let may_be_pruned = run.has_damage || matches!(result, Err(Error::Gap { .. }));
             if may_be_pruned && attempts.next().is_some() {
@@ -172,7 +180,9 @@ impl History {
                     continue;
                 }
             }
-            return Ok((result?, run));
+            let mut replayed = result?;
+            branches.check_result(target, &mut replayed)?;
+            return Ok((replayed, run));
         }
     }
 
@@ -389,20 +399,12 @@ impl<'a> Run<'a> {
         Some(Error::Undated { revision: at.revision, cause })
     }
 
-    /// Plans the way, and asks the store whether the history is shared only if that matters.
-    fn way(&self, end: u64, state: &mut dyn Replay) -> Result<Vec<usize>, Error> {
-        let way = |it| plan::way_to(self.target, &self.files, (end, it), &self.unusable);
-        let (alone, shared) = (way(false)?, way(true)?);
-        let is_shared = alone != shared && patiently(state, |_| self.history.is_shared())?;
-        Ok(if is_shared { shared } else { alone })
-    }
-
     /// Follows a way to the target, and another one whenever a file fails. Also returns the last
     /// file that has changed the state.
     fn replay_all(&mut self, end: u64, state: &mut dyn Replay) -> Result<(Position, File), Error> {
         let (mut at, mut last) = (Position::default(), None);
         'ways: loop {
-            let way = self.way(end, state)?;
+            let way = plan::way_to(self.target, &self.files, end, &self.unusable)?;
             let passed = way.iter().position(|it| Some(*it) == last).map_or(0, |at| at + 1);
             let bytes = |way: &[usize]| way.iter().map(|it| self.files[*it].piece.bytes).sum();
             let (mut done, all): (u64, u64) = (bytes(&way[..passed]), bytes(&way));

@@ -15,18 +15,12 @@
 //! confirmed the upload. If only the seal is there, the log file was lost, and we still know what
 //! it held. `docs/internals/backup-format.md` specifies the numbers.
 
-use std::time::Duration;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::{Piece, Position, Retention};
 
 pub(crate) const SEAL_FOLDER: &str = "seal";
-
-/// The name of a marker in the seal folder. A cluster writes the marker when it leaves a series
-/// because another cluster writes there too.
-pub(crate) const SHARED: &str = "shared";
 
 /// If a file's name is taken, the writer adds a millisecond to the time in the name. We assume that
 /// this happens fewer than this many times, so times that are this close may have one origin.
@@ -66,7 +60,7 @@ pub(crate) struct Seal {
     pub(crate) timing: Timing,
     /// The full backup before this one. Only a full backup's seal sets this field.
     pub(crate) predecessor: Predecessor,
-    /// The writer's retention settings. Only a full backup's seal sets this field.
+    /// How long the backup is kept. Only a full backup's seal sets this field.
     pub(crate) retention: SealedRetention,
 }
 
@@ -296,13 +290,6 @@ impl File {
 impl From<Retention> for SealedRetention {
     fn from(Retention { count, age }: Retention) -> Self {
         Self { count: count as u64, age_millis: age.as_millis().try_into().unwrap_or(u64::MAX) }
-    }
-}
-
-impl From<SealedRetention> for Retention {
-    fn from(SealedRetention { count, age_millis }: SealedRetention) -> Self {
-        let count = count.try_into().unwrap_or(usize::MAX);
-        Self { count, age: Duration::from_millis(age_millis) }
     }
 }
 

@@ -12,9 +12,11 @@ mod settings;
 
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
+
+use crate::piece::checksum;
 
 /// A callback that writes the contents of a file. It's called once.
 pub type Content<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
@@ -40,6 +42,12 @@ pub trait Store: fmt::Debug + Send + Sync {
 
     /// Deletes files. It isn't an error if a file doesn't exist.
     fn delete(&self, paths: &[String]) -> io::Result<()>;
+
+    /// Fails if this top-level folder, which has had files, is out of reach although the other
+    /// methods would succeed. That happens to a directory whose volume isn't mounted.
+    fn must_be_mounted(&self, _folder: &str) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The address of a backup location: `s3://BUCKET/PREFIX`, `file:///DIRECTORY`, or a directory
@@ -66,6 +74,13 @@ pub enum Location {
 }
 
 impl Location {
+    /// Returns a number that stands for one backup series in this location, and that's the same in
+    /// every release.
+    pub fn fingerprint(&self, series: &str) -> u64 {
+        let path: PathBuf = Path::new(&self.to_string()).join(series).components().collect();
+        checksum(path.as_os_str().as_encoded_bytes())
+    }
+
     /// Returns a [`Store`] for this location. This doesn't contact the location yet.
     ///
     /// # Errors

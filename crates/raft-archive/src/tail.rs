@@ -168,7 +168,7 @@ impl Tail {
     pub fn push_seed(&self, index: u64, revision: i64, millis: u64, command: &[u8]) {
         let mut commands = self.0.lock();
         commands.close();
-        commands.hash = 1;
+        commands.hash = HASH_BEFORE_SEED;
         commands.push(Position { index, revision, millis, check: 0 }, command);
         commands.close();
         // Version 0.2 keeps no seeds, so it has the checksum of another command here.
@@ -285,8 +285,19 @@ fn hash_after(hash: u64, command: &[u8]) -> u64 {
     if hash == 0 {
         return 0;
     }
-    (hash ^ checksum(command)).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32).max(1)
+    (hash ^ checksum(command)).wrapping_mul(MULTIPLIER).rotate_left(32).max(1)
 }
+
+/// The inverse of [`hash_after`].
+pub(crate) fn hash_before(hash: u64, command: &[u8]) -> u64 {
+    hash.rotate_right(32).wrapping_mul(INVERSE_MULTIPLIER) ^ checksum(command)
+}
+
+const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+const INVERSE_MULTIPLIER: u64 = 0xf1de_83e1_9937_733d;
+
+/// The chain hash just before a seed is hashed.
+pub(crate) const HASH_BEFORE_SEED: u64 = 1;
 
 impl Commands {
     fn new(start: Mark, is_anchored: bool, bytes_max: usize) -> Self {
@@ -377,6 +388,7 @@ mod tests {
         assert_eq!([3, 4].map(|index| tail.bytes_after(index)), [36, 0]);
         assert!(tail.between(4, 9).is_none());
         assert_eq!(hash_after(checksum(b"x"), b"x"), 1);
+        assert_eq!(hash_before(hash_after(7, b"x"), b"x"), 7);
     }
 
     /// The tail has room for four chunks of one command each.

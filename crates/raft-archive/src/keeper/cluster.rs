@@ -1,7 +1,7 @@
 //! The scheduler's requests to its own cluster, which keep two clusters out of one series.
 //!
 //! The name of the backup series is part of the replicated state, so a clone of a cluster writes to
-//! the same series as the original. If neither noticed, each would prune the other's backups. Three
+//! the same series as the original. If neither noticed, they would keep mixing their backups. Three
 //! requests prevent that:
 //!
 //! * [`Job::CatchUp`] applies all committed entries, so that we can compare any file that our own
@@ -12,14 +12,12 @@
 //!
 //! For example, a clone uploads entries 41 through 45 while the original is at entry 42. The
 //! original's leader lists the file, stops writing, and catches up. Entry 45 isn't committed, so
-//! the file is foreign. The leader starts a new series, and marks the old one as shared so that the
-//! clone [prunes it more cautiously](super::pruning).
+//! the file is foreign, and the leader starts a new series.
 
 use super::known::{KnownFile, Origin};
 use super::slots::Work;
-use super::task::{Call, Task};
 use super::{Facts, Job, Keeper, Progress};
-use crate::seal::{File, SealedRetention};
+use crate::seal::File;
 
 /// How long a stopping member waits for the entries that it needs to compare a new file. The wait
 /// is short, because the rest of the cluster may have stopped already.
@@ -37,8 +35,8 @@ impl Keeper {
             self.catch_up = Progress::Done;
             // `observe` has just compared every file that the catch-up reached.
             self.view.change_origins(Origin::CatchingUp, Origin::Uncommitted);
-        } else if self.pruning.seed == Progress::Started {
-            self.pruning.seed = Progress::Done;
+        } else if self.seed == Progress::Started {
+            self.seed = Progress::Done;
         }
     }
 
@@ -62,7 +60,7 @@ impl Keeper {
         assert_eq!(self.catch_up, Progress::Done, "a proposal must be based on the current state");
         let has_chain_hash = self.tail.hash() != 0;
         if !has_chain_hash || self.needs_new_seed() {
-            self.pruning.seed = Progress::Started;
+            self.seed = Progress::Started;
             return Some(Job::Seed);
         }
         let term = self.leader_term?;
@@ -82,9 +80,9 @@ impl Keeper {
         if !self.is_leader() || self.is_stopping() {
             return false;
         }
-        // Different settings suggest that we may be a clone. An idle clone has the original's chain
+        // Different keys suggest that we may be a clone. An idle clone has the original's chain
         // hash, so without a seed, the original would mistake our files for its own.
-        let may_be_clone = self.pruning.seed != Progress::Done && self.has_changed_settings();
+        let may_be_clone = self.seed != Progress::Done && self.has_changed_keys();
         // Version 0.2 can name a full backup after an entry that has no command. A replacement
         // sorts after that backup only if we commit another command first.
         let newest_full = self.view.newest_full().map_or(0, File::index);
@@ -92,11 +90,10 @@ impl Keeper {
         (may_be_clone || needs_later_command) && self.is_sole_writer()
     }
 
-    /// Whether any full backup was written with other keys or another retention than ours.
-    fn has_changed_settings(&self) -> bool {
-        let retention = SealedRetention::from(self.schedule.retention);
+    /// Whether any full backup was written with other keys than ours.
+    fn has_changed_keys(&self) -> bool {
         let mut seals = self.view.fulls().filter_map(|known| known.file.seal);
-        seals.any(|seal| seal.keys != self.view.keys.fingerprint || seal.retention != retention)
+        seals.any(|seal| seal.keys != self.view.keys.fingerprint)
     }
 
     /// Compares the listed files with the commands that this member has applied by now.
@@ -105,10 +102,6 @@ impl Keeper {
         let mut ahead = self.view.known.values().filter(|known| known.is_ahead());
         self.is_awaiting_entries =
             ahead.any(|known| facts.since(known.first_seen_at) < ENTRIES_WAIT_MILLIS);
-        if !self.pruning.has_seen_foreign_file && self.foreign_file().is_some() {
-            self.pruning.has_seen_foreign_file = true;
-            self.series_to_mark = self.series.clone();
-        }
     }
 
     /// Whether no file is foreign, and none is still waiting to be compared.
@@ -138,11 +131,5 @@ impl Keeper {
             "backup series {name} contains {end}, which this cluster never had; either the \
              cluster's disks were rolled back, or a clone of the cluster uses the same --backup-url"
         ))
-    }
-
-    /// The job that marks a series as shared. Our cluster may have left that series by now.
-    pub(super) fn mark_shared_job(&self, facts: &Facts) -> Option<Job> {
-        let (series, origin) = (self.series_to_mark.clone()?, facts.origin.clone());
-        Some(Task { series, origin, work: Work::Prune, call: Call::MarkShared }.into_job())
     }
 }

@@ -1,9 +1,8 @@
 //! The scheduler's inputs: its settings, the member's state, and what the other members reported.
 //!
-//! One member's clock or flags may be wrong, and that shouldn't misdate or delete the backups. So
-//! the members tell each other their wall-clock times and retention settings, and this module
-//! combines the reports. For example, if the leader's clock says 14:00 and both followers say
-//! 12:00, the *cluster time* is the median, 12:00.
+//! One member's clock may be wrong, and that shouldn't misdate the backups. So the members tell
+//! each other their wall-clock times, and this module combines the reports. For example, if the
+//! leader's clock says 14:00 and both followers say 12:00, the *cluster time* is the median, 12:00.
 
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ pub struct Schedule {
     pub interval: Duration,
     /// The time between log files.
     pub log_interval: Duration,
-    /// Which backups this member wants to keep.
+    /// How long the backups that this member writes are kept.
     pub retention: Retention,
     /// A number that identifies the encryption key, if your [`Store`](crate::Store) does its own
     /// encryption. The default is zero.
@@ -43,6 +42,10 @@ pub struct Facts {
     pub clock: u64,
     /// The name of the current backup series, as recorded in the replicated state.
     pub history: Option<String>,
+    /// Whether this member or a peer has ever [seen files](super::Keeper::stored_series) of that
+    /// series in this backup location. If such a series is missing, its volume isn't mounted, so
+    /// the scheduler reports a failure instead of starting over on the disk below the mount point.
+    pub was_series_stored: bool,
     /// The index of the last applied entry.
     pub applied: u64,
     /// The current term if this member is the leader, or `None` if it isn't.
@@ -60,20 +63,18 @@ pub struct Facts {
     pub alarms: u64,
 }
 
-/// The clock reading and retention settings that another member reported.
+/// The clock reading that another member reported.
 #[derive(Clone, Copy, Debug)]
 pub struct Peer {
     clock: u64,
     heard_at: u64,
-    retention: Option<Retention>,
 }
 
 impl Peer {
     /// Records a peer's response. `clock` is the peer's wall-clock time, and `heard_at` is the
-    /// value of [`Facts::now`] when it was received. `retention` is `None` if the peer doesn't
-    /// write backups.
-    pub const fn new(clock: u64, heard_at: u64, retention: Option<Retention>) -> Self {
-        Self { clock, heard_at, retention }
+    /// value of [`Facts::now`] when it was received.
+    pub const fn new(clock: u64, heard_at: u64) -> Self {
+        Self { clock, heard_at }
     }
 }
 
@@ -122,20 +123,6 @@ impl Facts {
     pub(super) fn has_only_silent_peers(&self) -> bool {
         !self.peers.is_empty() && self.peers.iter().all(Option::is_none)
     }
-
-    /// The retention settings of all members that have reported theirs, including our `own`.
-    ///
-    /// Returns `None` if we know only our own settings and a peer hasn't responded. Our settings
-    /// could be a mistake that the silent peer would overrule.
-    pub(super) fn retentions(&self, own: Retention) -> Option<Vec<Retention>> {
-        let mut retentions: Vec<Retention> =
-            self.peers.iter().flatten().filter_map(|peer| peer.retention).collect();
-        if retentions.is_empty() && self.peers.iter().any(Option::is_none) {
-            return None;
-        }
-        retentions.push(own);
-        Some(retentions)
-    }
 }
 
 #[cfg(test)]
@@ -145,7 +132,7 @@ mod tests {
     #[test]
     fn the_own_clock_counts_unless_it_is_far_from_the_median() {
         let time = |clock, peers, newest| {
-            Facts { clock, peers: vec![Some(Peer::new(5000, 0, None)); peers], ..Facts::default() }
+            Facts { clock, peers: vec![Some(Peer::new(5000, 0)); peers], ..Facts::default() }
                 .cluster_time(Some(newest))
                 .millis
         };

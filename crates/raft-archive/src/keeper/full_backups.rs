@@ -37,6 +37,8 @@ enum Reason {
     Unsealed,
     /// The newest full backup may come from a member whose data has diverged.
     Alarm,
+    /// New writes would be kept for the retention of a backup that has other settings than ours.
+    Retention,
 }
 
 /// Values of [`Facts::alarms`]. An alarm is dealt with only once a full backup that was *started*
@@ -146,8 +148,15 @@ impl Keeper {
         // The difference counts in both directions, because a clock may have been set back.
         let age = facts.cluster_time(Some(base.clock())).millis.abs_diff(base.clock());
         let has_new_writes = self.tail.first_write_after(base.piece.end).is_some();
-        let is_due = has_new_writes && age >= millis(self.schedule.interval);
-        is_due.then_some(Reason::Ordinary(Cause::Interval))
+        let has_other_retention =
+            base.seal.is_some_and(|seal| seal.retention != self.schedule.retention.into());
+        if !has_new_writes {
+            None
+        } else if age >= millis(self.schedule.interval) {
+            Some(Reason::Ordinary(Cause::Interval))
+        } else {
+            (has_other_retention && self.is_leader()).then_some(Reason::Retention)
+        }
     }
 
     /// The reasons that depend on the leader's own tail, keys, and observations.
@@ -211,6 +220,7 @@ impl Reason {
                 "the newest backup files were written by an earlier version of raftd".into()
             }
             Self::Alarm => "another member raised the CORRUPT alarm".into(),
+            Self::Retention => "the retention settings have changed".into(),
         }
     }
 }

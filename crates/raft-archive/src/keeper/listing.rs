@@ -79,7 +79,6 @@ impl Keeper {
 
         if scope == Scope::Complete {
             let duration = facts.since(self.slots[Work::List].started_at);
-            self.pruning.record_listing_time(duration);
             let pause = duration.saturating_mul(10).min(SLOW_LISTING_PAUSE_MILLIS_MAX);
             self.next_listing_at = facts.now + self.listing_interval().max(pause);
         }

@@ -1,28 +1,26 @@
 //! Decides which backups the leader deletes.
 //!
-//! Deleting can't be undone, so no single wrong clock, mistyped flag, or clone of the cluster may
-//! cause it. This module picks the oldest full backup to keep, and the [task](super::task) deletes
-//! the files that no later point needs. The choice follows these rules:
+//! **A backup is kept for the retention that it was written with.** Each full backup's seal records
+//! that retention, so the leader's own settings don't matter, and it makes no difference whether
+//! the leader belongs to the original cluster or to a clone.
 //!
-//! * The full backup that the newest state depends on is always kept. Only verified backups count
-//!   toward a retention's limits.
-//! * If the members have different retention settings, the most generous ones apply.
-//! * A backup is too old only if the wall clock and the monotonic clocks both say so.
-//! * If another cluster may be using the series, its needs count too. See [`Ownership`].
+//! The verified full backups divide a series into *periods*. A period has expired when the
+//! retentions of the full backups at both of its ends say so, because either writer may have
+//! written the log files in between. The leader deletes periods oldest first, so it never makes a
+//! gap, and it never deletes the full backup that the newest state depends on. This module picks
+//! the oldest full backup to keep, and the [task](super::task) deletes what no later point needs.
 //!
-//! For example, suppose that there are full backups from 9:00, 10:00, 11:00, and 12:00, and it's
-//! 12:30. The leader wants to keep one backup, and a follower wants to keep two hours. The
-//! follower's setting is more generous. Restoring 10:30 takes the backup from 10:00, so that's the
-//! oldest one to keep, and the backup from 9:00 is deleted along with its log files.
+//! For example, suppose that full backups from 9:00, 10:00, 11:00, and 12:00 were written with a
+//! retention of two hours, and it's 12:30. Restoring 10:30 takes the backup from 10:00, so only the
+//! period from 9:00 to 10:00 has expired. That holds even if the leader keeps its own backups for
+//! one minute.
 
-use super::facts::millis;
 use super::known::KnownFile;
 use super::slots::{LONG_JOB_MILLIS, Work};
-use super::task::{Call, IfShared};
+use super::task::Call;
 use super::view::View;
-use super::{Event, Facts, Keeper, Progress};
-use crate::seal::File;
-use crate::{History, Retention};
+use super::{Event, Facts, Keeper};
+use crate::seal::{File, SealedRetention};
 
 /// What a member knows about the pruning of one series.
 #[derive(Debug, Default)]
@@ -31,87 +29,27 @@ pub(super) struct Pruning {
     pub(super) pruned_before: u64,
     /// Whether that pruning failed to delete some files.
     pub(super) has_leftovers: bool,
-    /// Whether we have committed a seed, after which no other cluster takes our files for its own.
-    pub(super) seed: Progress,
-    /// When this member first sealed a file in the series.
-    pub(super) first_sealed_at: Option<u64>,
-    /// When this member's first upload to the series ended, even if it failed.
-    pub(super) first_upload_at: Option<u64>,
-    /// Whether this member has found another cluster's file in the series.
-    pub(super) has_seen_foreign_file: bool,
-    slowest_listing_millis: u64,
-    /// When we last found the series marked as shared.
-    found_shared_at: Option<u64>,
+    /// The end of the newest expired period that we have reported as held up by an older one.
+    reported_until: u64,
 }
 
-/// How sure we are that no other cluster depends on the series.
+/// A backup without a seal records no retention. It's kept for the default of every release, and
+/// for at least as long as our own backups.
+const UNRECORDED: SealedRetention = SealedRetention { count: 0, age_millis: 72 * 3_600_000 };
+
+/// A verified full backup, which ends one period and starts the next.
 #[derive(Clone, Copy, Debug)]
-enum Ownership {
-    /// We might be a clone with a shorter retention, and the original may not have noticed us yet.
-    /// So the retention settings that the seals record apply in addition to our members' settings.
-    Unconfirmed,
-    /// Another cluster would have seen our files and marked the series by now. Only our members'
-    /// settings apply, and the task checks for the mark before it deletes anything.
-    Confirmed,
-    /// Another cluster has marked the series. Our backups must not push its backups out, so only
-    /// the age limits apply, both ours and the recorded ones.
-    Shared,
-}
-
-/// The time that another cluster needs to notice our files and mark the series, if listing is fast.
-/// It's also how long we rely on having seen the mark, which the operator can delete.
-const NOTICE_MILLIS: u64 = 20_000;
-
-/// If listing is slow, the other cluster pauses for as long as ten listings take, and then needs
-/// time for its own calls. So we wait this many listings longer.
-const NOTICE_LISTINGS: u64 = 15;
-
-/// A listing that took longer than this counts as this long, so one hang doesn't stop pruning.
-const LISTING_MILLIS_MAX: u64 = 60_000;
-
-impl Pruning {
-    pub(super) fn record_listing_time(&mut self, millis: u64) {
-        self.slowest_listing_millis =
-            self.slowest_listing_millis.max(millis.min(LISTING_MILLIS_MAX));
-    }
-
-    fn ownership(&self, facts: &Facts) -> Ownership {
-        if self.found_shared_at.is_some_and(|found_at| facts.since(found_at) < NOTICE_MILLIS) {
-            return Ownership::Shared;
-        }
-        // A failed upload starts the wait too, because a full location must be pruned before any
-        // upload can succeed.
-        let visible_since = self.first_sealed_at.or(self.first_upload_at);
-        let wait = NOTICE_MILLIS + NOTICE_LISTINGS * self.slowest_listing_millis;
-        if visible_since.is_some_and(|since| facts.since(since) >= wait) {
-            Ownership::Confirmed
-        } else {
-            Ownership::Unconfirmed
-        }
-    }
+struct Boundary {
+    file: File,
+    /// The backup is at least this many milliseconds old.
+    age: u64,
 }
 
 impl Keeper {
     /// Returns the call that deletes expired backups, if there are any.
     pub(super) fn next_pruning(&mut self, facts: &Facts) -> Option<Call> {
         assert!(self.is_leader(), "only the leader prunes");
-        assert!(self.series_to_mark.is_none(), "a shared series is marked before any pruning");
-
-        let members = facts.retentions(self.schedule.retention)?;
-        let seals = self.view.fulls().filter_map(|known| known.file.seal);
-        let mut everyone = members.clone();
-        everyone.extend(seals.map(|seal| Retention::from(seal.retention)));
-        everyone.dedup();
-        let ages_only: Vec<Retention> =
-            everyone.iter().map(|retention| Retention { count: 0, ..*retention }).collect();
-
-        let retentions = match self.pruning.ownership(facts) {
-            Ownership::Unconfirmed => &everyone,
-            Ownership::Confirmed => &members,
-            Ownership::Shared => &ages_only,
-        };
-        let oldest_kept = oldest_kept_by_any(&self.view, retentions, facts);
-        let Some(oldest_kept) = oldest_kept.filter(|full| self.has_files_to_prune_before(full))
+        let Some(oldest_kept) = self.oldest_kept(facts).filter(|full| self.is_worth_pruning(full))
         else {
             self.slots[Work::Prune].clear_failures();
             return None;
@@ -122,50 +60,83 @@ impl Keeper {
             "pruning must keep the full backup that the newest state depends on"
         );
 
-        let is_safe_if_shared =
-            oldest_kept_by_any(&self.view, &ages_only, facts) == Some(oldest_kept);
-        let if_shared = if is_safe_if_shared { IfShared::Proceed } else { IfShared::Cancel };
+        let judged = self.view.fulls().map(|known| known.file).collect();
         let damaged = self.view.known.values().filter(|known| known.is_damaged());
         let damaged = damaged.map(|known| known.file).collect();
         self.slots[Work::Prune].extra_millis = LONG_JOB_MILLIS + self.read_budget(&oldest_kept);
-        Some(Call::Prune { oldest_kept, damaged, if_shared })
+        Some(Call::Prune { oldest_kept, judged, damaged })
+    }
+
+    /// The newest full backup before which all periods have expired.
+    fn oldest_kept(&mut self, facts: &Facts) -> Option<File> {
+        let fulls: Vec<File> = self.view.fulls().map(|known| known.file).collect();
+        let boundaries = boundaries(&self.view, facts);
+        let mut oldest_kept: Option<File> = None;
+        let mut rest = &boundaries[..];
+        while self.has_expired(&fulls, oldest_kept.map_or(0, |full| full.index()), rest) {
+            oldest_kept = Some(rest[0].file);
+            rest = &rest[1..];
+        }
+        self.report_held_up_periods(&fulls, rest);
+        oldest_kept
+    }
+
+    /// Whether the period from entry `start` to the first of the `later` boundaries has expired.
+    fn has_expired(&self, fulls: &[File], start: u64, later: &[Boundary]) -> bool {
+        let Some(end) = later.first().map(|boundary| boundary.file.index()) else { return false };
+        let fulls = &fulls[fulls.partition_point(|full| full.index() < start)..];
+        let fulls = &fulls[..fulls.partition_point(|full| full.index() <= end)];
+        // Nothing can be restored before the first full backup.
+        let Some(first) = fulls.first().filter(|full| full.index() < end) else { return true };
+        let is_recorded =
+            fulls.iter().any(|full| full.index() == first.index() && full.seal.is_some());
+        let own = SealedRetention::from(self.schedule.retention);
+        let assumed = if is_recorded { &[][..] } else { &[UNRECORDED, own] };
+        let recorded = fulls.iter().filter_map(|full| Some(full.seal?.retention));
+        recorded.chain(assumed.iter().copied()).all(|retention| has_run_out(retention, later))
+    }
+
+    /// Tells the operator if expired periods stay because an older period has a longer retention.
+    /// That may be forever, so each further period is reported again.
+    fn report_held_up_periods(&mut self, fulls: &[File], kept: &[Boundary]) {
+        let ends = (1..kept.len()).rev();
+        let mut unreported =
+            ends.take_while(|end| kept[*end].file.index() > self.pruning.reported_until);
+        let is_expired =
+            |end: &usize| self.has_expired(fulls, kept[end - 1].file.index(), &kept[*end..]);
+        if let Some(end) = unreported.find(is_expired) {
+            self.pruning.reported_until = kept[end].file.index();
+            self.events.push(Event::Warning(
+                "expired backups are kept because older ones were written with a different \
+                 retention; to free their space now, run raftctl backup prune"
+                    .to_owned(),
+            ));
+        }
     }
 
     /// An older full backup can survive a successful pruning because a later log file depends on
     /// it. We don't repeat that pruning, so we also compare with how far it went.
-    fn has_files_to_prune_before(&self, full: &File) -> bool {
+    fn is_worth_pruning(&self, full: &File) -> bool {
         let has_older = self.view.fulls().any(|known| known.file.index() < full.index());
         has_older && (self.pruning.has_leftovers || self.pruning.pruned_before < full.index())
     }
-
-    /// Records that a pruning was canceled because the series is marked as shared.
-    pub(super) fn on_found_shared(&mut self, now: u64, series: &History) {
-        let is_first_time = self.pruning.found_shared_at.replace(now).is_none();
-        if is_first_time {
-            self.events.push(Event::Warning(format!(
-                "a clone of this cluster shares these backups, so old backups are pruned only by \
-                 age; delete {}/seal/shared once the clone no longer needs the backups",
-                series.name()
-            )));
-        }
-    }
 }
 
-/// The oldest full backup that any of the retentions keeps, or `None` if one keeps everything.
-fn oldest_kept_by_any(view: &View, retentions: &[Retention], facts: &Facts) -> Option<File> {
-    let each = retentions.iter().map(|retention| oldest_kept_by(view, *retention, facts));
-    each.collect::<Option<Vec<File>>>()?.into_iter().min_by_key(File::index)
+/// Whether a retention allows deleting a period that ends at the first of the `later` boundaries.
+fn has_run_out(retention: SealedRetention, later: &[Boundary]) -> bool {
+    let is_too_old = retention.age_millis > 0 && later[0].age > retention.age_millis;
+    // Backups with other settings may be a clone's, which must not push out the original's.
+    let successors = later
+        .iter()
+        .filter(|boundary| boundary.file.seal.is_some_and(|seal| seal.retention == retention));
+    is_too_old || (retention.count > 0 && successors.count() as u64 >= retention.count)
 }
 
-/// The oldest full backup that a retention keeps, or `None` if it keeps everything.
-///
-/// That's the newest backup that reaches one of the limits. A backup that's older than the age
-/// limit is still needed, to restore the points between that limit and the next backup.
-fn oldest_kept_by(view: &View, retention: Retention, facts: &Facts) -> Option<File> {
+/// The boundaries of the periods, oldest first. Several backups of one entry make one boundary.
+fn boundaries(view: &View, facts: &Facts) -> Vec<Boundary> {
     let wall_clock = facts.cluster_time(None).millis;
-    let age_max = millis(retention.age);
     let mut monotonic_ages = MonotonicAges::default();
-    let (mut count, mut last_counted) = (0, None);
+    let mut boundaries: Vec<Boundary> = Vec::new();
     for known in view.fulls().rev() {
         let file = known.file;
         let monotonic_age = monotonic_ages.visit(known, facts);
@@ -174,21 +145,16 @@ fn oldest_kept_by(view: &View, retention: Retention, facts: &Facts) -> Option<Fi
         if !known.is_verified() || is_after_base {
             continue;
         }
-        // Several backups of the same entry count as one.
-        if last_counted != Some(file.index()) {
-            last_counted = Some(file.index());
-            count += 1;
-        }
         // The distance counts in both directions. Otherwise, a backup that a wrong clock dated in
         // the future would never grow old. The monotonic age still keeps a recent one.
         let age = monotonic_age.min(wall_clock.abs_diff(file.clock()));
-        let reaches_age_limit = age_max > 0 && age > age_max;
-        let reaches_count_limit = retention.count > 0 && count == retention.count;
-        if reaches_age_limit || reaches_count_limit {
-            return Some(file);
+        match boundaries.last_mut().filter(|newer| newer.file.index() == file.index()) {
+            Some(copy) => copy.age = copy.age.max(age),
+            None => boundaries.push(Boundary { file, age }),
         }
     }
-    None
+    boundaries.reverse();
+    boundaries
 }
 
 /// Computes lower bounds for the ages of full backups without using any wall clock.

@@ -57,6 +57,9 @@ pub enum Event {
 /// A follower blames the leader once a write has waited this much longer than the log interval.
 const LEADER_PATIENCE_MILLIS: u64 = 30_000;
 
+/// A member that has just started gets this long to find its backups.
+const FIRST_LISTING_MILLIS: u64 = 3000;
+
 const LEADER_IS_LATE: &str = "recent writes are not backed up; check the leader's log for errors, \
                               and make sure that the leader has the same --backup-url and \
                               --backup-recipients as this member";
@@ -122,11 +125,13 @@ impl Keeper {
         age
     }
 
-    /// The lag if nothing can be restored. The age of the series counts only once we have tried to
-    /// list it, so that a healthy member doesn't report a huge lag whenever it starts.
+    /// The lag if nothing can be restored. The age of the series counts only once we have had time
+    /// to list it, so that a healthy member doesn't report a huge lag whenever it starts.
     fn age_of_all_writes(&self, facts: &Facts) -> u64 {
         let uptime = facts.since(self.started_at);
-        let has_looked = self.view.listed_from.is_some() || self.read_problem(facts).is_some();
+        let has_looked = self.view.listed_from.is_some()
+            || self.read_problem(facts).is_some()
+            || uptime > FIRST_LISTING_MILLIS;
         match self.series.as_ref().and_then(History::began) {
             Some(began) if has_looked => uptime.max(age_of(began, facts)),
             Some(_) | None => uptime,

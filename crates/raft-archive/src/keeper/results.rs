@@ -20,15 +20,8 @@ impl Keeper {
     pub fn done(&mut self, Done { series, work, outcome }: Done, facts: &Facts) {
         self.observe(facts);
         self.slots[work].is_busy = false;
-        let is_current_series = facts.history.as_deref() == Some(series.name());
-        // Marking a series as shared is the one job that still matters after we have left it.
-        let may_be_marking =
-            work == Work::Prune && matches!(outcome, Ok(Outcome::MarkedShared) | Err(_));
-        if !is_current_series && !may_be_marking {
+        if facts.history.as_deref() != Some(series.name()) {
             return;
-        }
-        if matches!(work, Work::Log | Work::Full) {
-            self.pruning.first_upload_at.get_or_insert(facts.now);
         }
         let earlier_upload = self.slots[work].unsealed.take();
         match outcome {
@@ -61,12 +54,8 @@ impl Keeper {
                 self.slots[work].failure = None;
                 self.on_read(facts.now, &series, &file, &result);
             }
-            Ok(Outcome::MarkedShared) => {
-                self.series_to_mark = None;
-                self.finish(work, Ok(()), facts);
-            }
-            Ok(Outcome::FoundShared) => {
-                self.on_found_shared(facts.now, &series);
+            Ok(Outcome::Outdated) => {
+                self.listing = Progress::Needed;
                 self.finish(work, Ok(()), facts);
             }
             Ok(Outcome::Pruned(pruned)) => self.on_pruned(pruned, facts),
@@ -80,8 +69,8 @@ impl Keeper {
         self.slots[work].fail(facts.now, work, error);
         if work == Work::Cluster {
             // Requests fail during every election, so this doesn't count as a backup failure.
-            if self.pruning.seed == Progress::Started {
-                self.pruning.seed = Progress::Needed;
+            if self.seed == Progress::Started {
+                self.seed = Progress::Needed;
             }
             return;
         }

@@ -30,6 +30,8 @@ use crate::{Content, Error, History};
 #[derive(Debug)]
 pub struct Task {
     pub(super) series: History,
+    /// Whether the series is known to have had files, so that its folder must not be created again.
+    pub(super) must_exist: bool,
     /// The description of this member that goes into seals.
     pub(super) origin: String,
     pub(super) work: Work,
@@ -70,21 +72,11 @@ pub(super) enum Call {
     /// Deletes the files that no point from the full backup `oldest_kept` on depends on.
     Prune {
         oldest_kept: File,
+        /// The full backups whose retentions the scheduler has considered.
+        judged: Vec<File>,
         /// Files that look fine in a listing, but that a restore couldn't use.
         damaged: Vec<File>,
-        if_shared: IfShared,
     },
-    /// Marks the series as shared with another cluster.
-    MarkShared,
-}
-
-/// What a pruning does if the series turns out to be marked as shared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IfShared {
-    /// The files are too old for the other cluster as well.
-    Proceed,
-    /// The other cluster may still want the files.
-    Cancel,
 }
 
 /// What a task found or achieved.
@@ -104,9 +96,8 @@ pub(super) enum Outcome {
     NeverStored,
     Read(File, Result<Stored, Error>),
     Pruned(Pruned),
-    /// Nothing was pruned, because the series is marked as shared.
-    FoundShared,
-    MarkedShared,
+    /// Nothing was pruned, because the series has an old backup that the scheduler doesn't know.
+    Outdated,
 }
 
 /// The result of deleting expired files.
@@ -140,11 +131,18 @@ impl Task {
     }
 
     fn execute(&self, state: Content<'_>) -> Result<Outcome, Error> {
+        if self.must_exist
+            && let Err(error) = self.series.must_be_mounted()
+        {
+            // A read reports its errors as those of the file.
+            let Call::Read(file) = self.call else { return Err(error) };
+            return Ok(Outcome::Read(file, Err(error)));
+        }
         match &self.call {
             &Call::List { from, scope, may_be_empty } => {
                 let listing = self.series.files(from)?;
                 if listing.files.is_empty() && !may_be_empty {
-                    // A volume that isn't mounted looks like an empty series.
+                    // Earlier releases didn't record that they had stored the series.
                     self.series.must_be_reachable()?;
                 }
                 Ok(Outcome::Listed { listing, scope })
@@ -157,15 +155,8 @@ impl Task {
                 result => result,
             },
             Call::Read(file) => Ok(Outcome::Read(*file, self.series.examine(file))),
-            Call::Prune { oldest_kept, damaged, if_shared } => {
-                if *if_shared == IfShared::Cancel && self.series.is_shared()? {
-                    return Ok(Outcome::FoundShared);
-                }
-                self.prune(oldest_kept, damaged)
-            }
-            Call::MarkShared => {
-                self.series.mark_shared(&self.origin)?;
-                Ok(Outcome::MarkedShared)
+            Call::Prune { oldest_kept, judged, damaged } => {
+                self.prune(oldest_kept, judged, damaged)
             }
         }
     }
@@ -216,7 +207,12 @@ impl Task {
         }
     }
 
-    fn prune(&self, oldest_kept: &File, damaged: &[File]) -> Result<Outcome, Error> {
+    fn prune(
+        &self,
+        oldest_kept: &File,
+        judged: &[File],
+        damaged: &[File],
+    ) -> Result<Outcome, Error> {
         match self.series.measure(&oldest_kept.piece) {
             // A backup from version 0.2 has no seal, so we can only check that it's readable.
             Ok(stored) if oldest_kept.seal.is_none_or(|seal| seal.stored == stored) => {}
@@ -227,6 +223,10 @@ impl Task {
         let files = self.series.files(0)?.files;
         let chains = Chains::new(&files, |file| file.looks_whole() && !damaged.contains(file));
         let expired = chains.unneeded_from(oldest_kept.index());
+        let is_judged = |file: &File| judged.iter().any(|other| other.key() == file.key());
+        if expired.iter().any(|file| file.is_full() && file.seal.is_some() && !is_judged(file)) {
+            return Ok(Outcome::Outdated);
+        }
         for file in &expired {
             assert!(file.index() <= oldest_kept.index(), "pruning must keep all later files");
             assert!(!file.has_name_of(oldest_kept), "pruning must keep the backup that it checked");

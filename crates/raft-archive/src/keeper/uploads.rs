@@ -75,7 +75,6 @@ impl Keeper {
     /// Records that a file was uploaded, read back, and sealed.
     pub(super) fn on_sealed(&mut self, file: File, facts: &Facts) {
         assert!(file.seal.is_some());
-        self.pruning.first_sealed_at.get_or_insert(facts.now);
         self.warn_about_clocks(&file);
         if file.is_full() {
             self.on_full_backup_sealed(&file);

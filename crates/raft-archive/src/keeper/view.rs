@@ -39,6 +39,8 @@ pub(super) struct View {
     pub(super) has_damaged_shortcut: bool,
     /// The loose ends, oldest first.
     pub(super) loose_ends: Vec<File>,
+    /// Whether any listing or upload has shown that the series exists.
+    pub(super) has_had_files: bool,
 }
 
 /// The encryption keys that this member writes with.
@@ -144,6 +146,7 @@ impl View {
     /// still there. Call [`update_chain`](Self::update_chain) afterward.
     pub(super) fn replace_files(&mut self, now: u64, listing: Listing, scope: Scope) {
         let previous = std::mem::take(&mut self.known);
+        self.has_had_files |= !listing.files.is_empty();
         for file in listing.files {
             let known = match previous.get(&file.key()) {
                 Some(known) => KnownFile { file, ..*known },
@@ -164,6 +167,7 @@ impl View {
 
     /// Adds a file. If a listing showed the file before it was sealed, this replaces that record.
     pub(super) fn insert(&mut self, known: KnownFile) {
+        self.has_had_files = true;
         self.known.remove(&File::unsealed(known.file.piece).key());
         self.known.insert(known.file.key(), known);
     }

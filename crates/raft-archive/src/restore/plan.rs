@@ -22,11 +22,10 @@ impl Target {
 }
 
 /// The numbers of the files that lead to the target, in a history that ends with the entry `end`.
-/// If it `is_shared`, the files before a gap may be of the other cluster.
 pub(super) fn way_to(
     target: Target,
     files: &[File],
-    (end, is_shared): (u64, bool),
+    end: u64,
     unusable: &[String],
 ) -> Result<Vec<usize>, Error> {
     let is_late = |file: &File| target.is_reached_by(file.piece.end);
@@ -57,8 +56,7 @@ pub(super) fn way_to(
             || log.piece.end.revision > full.piece.end.revision
             || others.any(|(_, other)| !agree(other.link.end, log.link.end))
     };
-    let wins =
-        |full: &usize| is_shared || by_log.is_none_or(|it| is_rival(&files[it], &files[*full]));
+    let wins = |full: &usize| by_log.is_none_or(|it| is_rival(&files[it], &files[*full]));
     let own = own.or_else(|| first_full(&mut past.iter().copied()).filter(wins));
     let last = own.or(by_log).or_else(|| first_full(&mut (0..files.len()).rev()));
     let last = match (last, newest) {
@@ -86,10 +84,7 @@ mod tests {
     #[test]
     fn a_gap_includes_the_file_of_another_past() {
         let files = [file(None, 1), File { link: Link { start: 7, end: 8 }, ..file(Some(1), 3) }];
-        assert!(matches!(
-            way_to(Target::Newest, &files, (3, false), &[]),
-            Err(Error::Gap { last: 3, .. })
-        ));
+        assert!(matches!(way_to(Target::Newest, &files, 3, &[]), Err(Error::Gap { last: 3, .. })));
     }
 
     #[test]
@@ -101,11 +96,9 @@ mod tests {
         let (own, last) = (at_five(file(Some(1), 2)), at_five(file(None, 4)));
         let of_clone = File { link: Link { start: 1, end: 9 }, ..at_five(file(Some(1), 3)) };
         let missing = File { is_missing: true, ..at_five(file(Some(2), 4)) };
-        let way = |files: &[File]| way_to(Target::Revision(5), files, (4, false), &[]).unwrap();
+        let way = |files: &[File]| way_to(Target::Revision(5), files, 4, &[]).unwrap();
         assert_eq!(way(&[file(None, 1), own, of_clone, last]), [3]);
         assert_eq!(way(&[file(None, 1), own, last]), [0, 1]);
-        let shared = way_to(Target::Revision(5), &[file(None, 1), own, last], (4, true), &[]);
-        assert_eq!(shared.unwrap(), [2]);
         assert_eq!(way(&[file(None, 1), at_five(file(None, 3)), last]), [2]);
         assert_eq!(way(&[file(None, 1), own, of_clone, missing, last]), [0, 1]);
         assert_eq!(way(&[File::unsealed(last.piece), last]), [1]);

@@ -15,7 +15,7 @@ pub struct Point {
     /// The directory or bucket that holds the backups.
     pub location: Location,
     /// The name of the backup series (`--history`). You can omit it if the location holds only one
-    /// series.
+    /// series. To choose a branch of a series, use its [label](History::label).
     pub history: Option<String>,
     /// The revision or time to restore within that series.
     pub target: Target,
@@ -81,6 +81,20 @@ impl Point {
         purpose: Purpose,
         retries: &mut dyn FnMut(&Error, usize) -> bool,
     ) -> Result<History, Error> {
+        match self.history.as_deref().and_then(|label| label.split_once('@')) {
+            None => self.whole_series(self.history.as_deref(), purpose, retries),
+            Some((name, id)) => {
+                self.whole_series(Some(name), purpose, retries)?.branches(&self.keys()?)?.find(id)
+            }
+        }
+    }
+
+    fn whole_series(
+        &self,
+        wanted: Option<&str>,
+        purpose: Purpose,
+        retries: &mut dyn FnMut(&Error, usize) -> bool,
+    ) -> Result<History, Error> {
         let store = self.location.open().map_err(|error| Error::Point(error.to_string()))?;
         let (archive, mut failures) = (Archive::new(store, Recipients::default()), 0);
         let all = loop {
@@ -90,7 +104,7 @@ impl Point {
                 Ok(all) => break all,
                 // The error may concern a series other than the requested one.
                 Err(error) => {
-                    let named = self.history.as_ref().map(|name| archive.history(name));
+                    let named = wanted.map(|name| archive.history(name));
                     let is_there = |series: &History| {
                         series.catalogue().is_ok_and(|files| !files.fulls.is_empty())
                     };
@@ -98,8 +112,7 @@ impl Point {
                 }
             }
         };
-        let is_wanted =
-            |series: &&History| self.history.as_ref().is_none_or(|name| name == series.name());
+        let is_wanted = |series: &&History| wanted.is_none_or(|name| name == series.name());
         let may_guess = purpose == Purpose::Verify && self.target == Target::Newest;
         let names = all.iter().map(History::name).collect::<Vec<_>>().join(", ");
         match all.iter().filter(is_wanted).collect::<Vec<_>>()[..] {
@@ -109,7 +122,7 @@ impl Point {
                  with its full prefix and without a backup series name"
                     .to_owned(),
             )),
-            _ if self.history.is_none() && may_guess => newest(&all),
+            _ if wanted.is_none() && may_guess => newest(&all),
             _ => Err(Error::Point(format!(
                 "choose a backup series with --history (available: {names}); raftctl backup list \
                  shows what each one contains"
@@ -118,14 +131,9 @@ impl Point {
     }
 
     /// Returns what the operator has to know about the result of restoring this point.
-    pub fn notes(&self, series: &History, replayed: &Replayed) -> Vec<String> {
+    pub fn notes(&self, replayed: &Replayed) -> Vec<String> {
         let passed = replayed.unusable.iter().map(|cause| format!("skipped: {cause}"));
-        let shared = series.is_shared().unwrap_or(false).then_some(
-            "a clone of the cluster also wrote to these backups, so any data from after the clone \
-             was created may come from either cluster; see raftctl backup list",
-        );
-        let caveats = caveat(self.target, replayed).into_iter().chain(shared);
-        passed.chain(caveats.map(str::to_owned)).collect()
+        passed.chain(caveat(self.target, replayed).map(str::to_owned)).collect()
     }
 }
 

@@ -7,7 +7,6 @@ use std::fs::{self, File};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::{Content, Store};
@@ -16,22 +15,18 @@ use crate::piece::FULL_FOLDER;
 #[derive(Debug)]
 pub(super) struct Directory {
     top: PathBuf,
-    /// Whether it has had files. If its parent is missing after that, a volume was unmounted.
-    was_used: AtomicBool,
 }
 
 impl Directory {
     pub(super) const fn new(top: PathBuf) -> Self {
-        Self { top, was_used: AtomicBool::new(false) }
+        Self { top }
     }
+}
 
-    /// Fails if the files of this folder may be missing only because their volume is.
-    fn must_be_mounted(&self, folder: &Path) -> io::Result<()> {
-        let folder: PathBuf = std::path::absolute(folder)?.components().collect();
-        folder.ancestors().filter(|it| it.is_symlink()).try_for_each(must_exist)?;
-        let top = std::path::absolute(&self.top)?;
-        top.parent().filter(|_| self.was_used.load(Ordering::Relaxed)).map_or(Ok(()), must_exist)
-    }
+/// Fails if the path leads through a link whose target is missing, such as an unmounted volume.
+fn must_resolve(folder: &Path) -> io::Result<()> {
+    let folder: PathBuf = std::path::absolute(folder)?.components().collect();
+    folder.ancestors().filter(|it| it.is_symlink()).try_for_each(must_exist)
 }
 
 fn must_exist(path: &Path) -> io::Result<()> {
@@ -49,9 +44,8 @@ impl Store for Directory {
     fn put(&self, path: &str, content: Content<'_>) -> io::Result<()> {
         let path = self.top.join(path);
         let folder = path.parent().unwrap_or(&self.top);
-        self.must_be_mounted(folder)?;
+        must_resolve(folder)?;
         create_durably(folder)?;
-        self.was_used.store(true, Ordering::Relaxed);
         if folder.ends_with(FULL_FOLDER) {
             sweep(folder);
         }
@@ -71,7 +65,7 @@ impl Store for Directory {
     fn get(&self, path: &str) -> io::Result<Box<dyn Read + Send + '_>> {
         let path = self.top.join(path);
         let file = File::open(&path);
-        self.must_be_mounted(path.parent().unwrap_or(&self.top))?;
+        must_resolve(path.parent().unwrap_or(&self.top))?;
         let file = ReadOnce(file?);
         system::leave_cache(&file.0);
         Ok(Box::new(io::BufReader::with_capacity(256 << 10, file)))
@@ -84,12 +78,11 @@ impl Store for Directory {
             let found = unless_missing(fs::metadata(self.top.join(folder).join(&name)))?;
             files.extend(found.map(|file| (name, file.len())));
         }
-        self.was_used.fetch_or(!files.is_empty(), Ordering::Relaxed);
-        self.must_be_mounted(&self.top.join(folder)).map(|()| files)
+        must_resolve(&self.top.join(folder)).map(|()| files)
     }
 
     fn folders(&self) -> io::Result<Vec<String>> {
-        self.must_be_mounted(&self.top)?;
+        must_resolve(&self.top)?;
         std::path::absolute(&self.top)?.parent().map_or(Ok(()), must_exist)?;
         names(&self.top)
     }
@@ -103,6 +96,18 @@ impl Store for Directory {
             sweep(&self.top.join(folder));
         }
         Ok(())
+    }
+
+    fn must_be_mounted(&self, folder: &str) -> io::Result<()> {
+        let path = self.top.join(folder);
+        if path.try_exists()? {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "{} is missing; mount the backup volume, or if those backups are gone for good, create \
+             that directory to start over",
+            path.display()
+        )))
     }
 }
 
@@ -223,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_was_unmounted_is_neither_empty_nor_created() {
+    fn a_volume_that_was_unmounted_is_noticed() {
         let dir = tempfile::tempdir().unwrap();
         let (top, link) = (dir.path().join("volume/backups"), dir.path().join("link"));
         std::os::unix::fs::symlink(&top, &link).unwrap();
@@ -235,11 +240,9 @@ mod tests {
             reader.get("h").unwrap().read(&mut [0]).unwrap_err().kind(),
             ErrorKind::IsADirectory
         );
-        assert!(reader.list("h/f", "").is_err());
+        assert!(reader.list("h/f", "").is_err() && reader.must_be_mounted("h").is_ok());
         fs::remove_dir_all(dir.path().join("volume")).unwrap();
-        assert!(put(&writer, "h/g").is_err() && put(&reader, "h/g").is_err());
-        assert!(reader.list("h", "").is_err());
-        assert_eq!(reader.get("h/f").err().unwrap().kind(), ErrorKind::Other);
+        assert_eq!(reader.must_be_mounted("h").unwrap_err().kind(), ErrorKind::Other);
         assert!(Directory::new(dir.path().into()).list("link/full", "").is_err());
         assert!(Directory::new(link.join("")).folders().is_err());
     }

@@ -100,6 +100,11 @@ impl Store for Memory {
     fn delete(&self, paths: &[String]) -> io::Result<()> {
         paths.iter().try_for_each(|path| self.call("delete", path).map(|()| self.lose(path)))
     }
+
+    fn must_be_mounted(&self, _: &str) -> io::Result<()> {
+        let is_unmounted = self.fails.lock().iter().any(|(calls, _)| calls == "mount");
+        if is_unmounted { Err(io::Error::other("mount the volume")) } else { Ok(()) }
+    }
 }
 
 /// All commands, and their tail.

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod branches;
 mod harness;
 mod pruning;
 mod races;

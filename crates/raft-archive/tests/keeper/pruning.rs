@@ -1,8 +1,9 @@
 //! What is deleted, and what no clock, member or clone can delete.
 
 use std::io::ErrorKind;
+use std::num::NonZeroUsize;
 
-use raft_archive::{Peer, Retention, Target, Work};
+use raft_archive::{Identities, Retention, Target, Work};
 
 use crate::harness::{Member, assert_has, keep};
 
@@ -46,64 +47,90 @@ fn the_age_of_a_backup_outlasts_a_restart() {
     assert_eq!(member.fulls(), [2, 3, 4]);
 }
 
+/// A leader on the same data, with another retention. That may be a restart or a clone.
+fn with_retention(member: &mut Member, retention: Retention) -> Member {
+    member.schedule.retention = retention;
+    member.copy(true)
+}
+
 #[test]
-fn the_longest_retention_of_the_members_counts_and_silence_is_no_consent() {
-    let mut member = Member::new(10, keep(1, 0));
-    let peer = |retention| Some(Peer::new(member.facts.clock, 0, retention));
-    let (without, with) = (peer(None), peer(Some(keep(2, 0))));
-    for (peers, letter, kept) in
-        [([None, without], "ab", 3), ([None, with], "c", 2), ([without; 2], "d", 1)]
-    {
-        member.facts.peers = peers.to_vec();
-        member.write(letter, 10);
-        assert_eq!(member.fulls().len(), kept);
+fn a_backup_is_kept_for_its_own_retention_whatever_the_leader_has() {
+    for short in [keep(1, 0), keep(0, 1)] {
+        let mut clone = with_retention(&mut leader("abc", keep(0, 200)), short);
+        clone.facts.clock += 345_600_000;
+        clone.write("wxyz", 40);
+        assert_eq!(clone.fulls(), (0..=7).collect::<Vec<_>>());
+        assert_has(&clone.said(), "run raftctl backup prune");
+        // The last period with the longer retention ended after 40 of those seconds.
+        clone.pass(80);
+        assert_eq!(clone.restore(Target::Revision(3)), "abc");
+        clone.pass(1);
+        assert_eq!(clone.fulls(), [7]);
     }
 }
 
 #[test]
-fn a_full_store_is_pruned_by_a_shorter_retention() {
-    let mut member = leader("abc", keep(9, 0));
-    member.store.fail("put", ErrorKind::StorageFull);
-    member.schedule.retention = keep(2, 0);
-    member = member.copy(true);
-    member.write("d", 30);
-    member.pass(19);
-    assert_eq!(member.fulls().len(), 4);
-    member.pass(1);
-    assert_eq!(member.fulls(), [2, 3]);
-}
-
-#[test]
-fn a_clone_with_a_shorter_retention_deletes_nothing_that_the_original_keeps() {
-    let mut original = leader("abc", keep(5, 0));
-    original.schedule.retention = keep(1, 0);
-    let mut clone = original.copy(true);
-    clone.write("x", 60);
-    original.store.fail("put seal/shared", ErrorKind::TimedOut);
-    original.pass(15);
-    original.store.heal();
-    original.pass(1);
-    assert_eq!(original.store.count("put seal/shared"), 2);
-    clone.write("y", 60);
-    assert_eq!(clone.fulls(), [0, 1, 2, 3, 4, 5]);
-    assert_eq!(clone.said().matches("pruned only by age").count(), 1);
-    clone.store.lose("seal/shared");
-    clone.pass(19);
-    assert_eq!(clone.fulls().len(), 6);
-    clone.pass(1);
-    assert_eq!(clone.fulls(), [5]);
-}
-
-#[test]
-fn the_backups_of_a_clone_do_not_use_up_the_count_of_the_original() {
-    let mut original = leader("a", keep(3, 100));
-    let mut clone = original.copy(true);
-    clone.write("w", 10);
-    original.pass(15);
-    clone.write("xyz", 10);
+fn backups_with_another_retention_do_not_use_up_a_count() {
+    let mut clone = with_retention(&mut leader("a", keep(3, 0)), keep(1, 0));
+    clone.write("wxyz", 10);
     assert_eq!(clone.fulls()[0], 0);
-    clone.pass(61);
-    assert_eq!(clone.fulls()[0], 1);
+}
+
+#[test]
+fn a_longer_retention_covers_the_very_next_write() {
+    let mut member = Member::new(3600, keep(0, 1));
+    member.write("a", 3);
+    member = with_retention(&mut member, keep(0, 100));
+    member.pass(10);
+    assert_eq!(member.fulls(), [0, 1]);
+    assert_has(&member.said(), "the retention settings have changed");
+    member.pass(90);
+    assert_eq!(member.fulls(), [0, 1]);
+    member.pass(1);
+    assert_eq!(member.fulls(), [1]);
+}
+
+#[test]
+fn a_backup_that_records_no_retention_is_kept_for_three_days() {
+    let mut member = leader("a", keep(0, 100));
+    member.store.lose("/seal/f00000000000000000001");
+    member = with_retention(&mut member, keep(0, 1));
+    for (hours, oldest) in [(71, 0), (2, 1)] {
+        member.pass(1);
+        member.facts.now += hours * 3_600_000;
+        member.facts.clock += hours * 3_600_000;
+        member.pass(1);
+        assert_eq!(member.fulls()[0], oldest);
+    }
+}
+
+#[test]
+fn a_pruning_deletes_no_backup_that_has_appeared_since_it_was_planned() {
+    let mut member = Member::new(10, keep(1, 0));
+    member.write("a", 3);
+    let mut other = with_retention(&mut member, keep(0, 0));
+    member.holds = Some(Work::Prune);
+    member.write("b", 6);
+    member.pass(1);
+    let newer = member.store.files.lock().clone();
+    member.store.lose(&format!("{:020}", 3));
+    other.pass(0);
+    member.store.files.lock().extend(newer);
+    member.holds = None;
+    member.pass(0);
+    assert_eq!(member.fulls(), [0, 1, 2]);
+}
+
+#[test]
+fn the_operator_can_delete_all_but_the_newest_intact_backups() {
+    let member = leader("abcd", keep(0, 0));
+    let trim = |keep| {
+        member.history().trim(NonZeroUsize::new(keep).unwrap(), &Identities::default()).unwrap()
+    };
+    assert_eq!([trim(9), trim(5), trim(4)], [0, 0, 2]);
+    member.store.rot("/full/", 3);
+    trim(1);
+    assert_eq!((member.fulls(), member.restore(Target::Newest)), (vec![3, 4], "abcd".into()));
 }
 
 #[test]
@@ -156,33 +183,16 @@ fn a_pruning_keeps_failing_while_the_oldest_backup_to_keep_cannot_be_read() {
 }
 
 #[test]
-fn a_clone_with_other_flags_is_noticed_also_if_it_takes_no_write() {
-    for (count, key) in [(1, 0), (5, 7)] {
-        let mut original = leader("abc", keep(5, 0));
-        (original.schedule.retention, original.schedule.store_key) = (keep(count, 0), key);
-        original.apply("d");
-        let mut clone = original.copy(true);
-        clone.pass(0);
-        original.pass(15);
-        clone.pass(60);
-        assert_ne!(original.facts.history, clone.facts.history);
-        assert_eq!((clone.fulls()[0], &*clone.text.0), (0, "#abcd#"));
-    }
-}
-
-#[test]
-fn a_shorter_retention_waits_longer_if_lists_are_slow() {
-    let mut member = leader("ab", keep(5, 0));
-    member.schedule.retention = keep(1, 0);
-    member = member.copy(true);
-    member.holds = Some(Work::List);
-    member.pass(2);
-    member.holds = None;
-    member.write("c", 0);
-    for (seconds, oldest) in [(49, 0), (1, 3)] {
-        member.pass(seconds);
-        assert_eq!(member.fulls()[0], oldest);
-    }
+fn a_clone_with_other_keys_is_noticed_also_if_it_takes_no_write() {
+    let mut original = leader("abc", keep(9, 0));
+    original.schedule.store_key = 7;
+    original.apply("d");
+    let mut clone = original.copy(true);
+    clone.pass(0);
+    original.pass(15);
+    clone.pass(60);
+    assert_ne!(original.facts.history, clone.facts.history);
+    assert_eq!((clone.fulls()[0], &*clone.text.0), (0, "#abcd#"));
 }
 
 #[test]
@@ -216,9 +226,9 @@ fn a_pruning_is_silent_if_the_old_files_are_gone_and_names_a_kept_one_that_is() 
 }
 
 #[test]
-fn a_seed_for_other_flags_is_proposed_until_it_is_committed_and_then_no_more() {
+fn a_seed_for_other_keys_is_proposed_until_it_is_committed_and_then_no_more() {
     let mut member = leader("a", keep(5, 0));
-    member.schedule.retention = keep(1, 0);
+    member.schedule.store_key = 7;
     member = member.copy(true);
     member.holds = Some(Work::List);
     member.pass(0);

@@ -79,7 +79,7 @@ fn a_new_leader_waits_three_seconds_for_the_clock_of_a_peer() {
         member.pass(2);
         assert_eq!(member.restore(Target::Newest), "a");
         if answers {
-            member.facts.peers[0] = Some(Peer::new(START, 0, None));
+            member.facts.peers[0] = Some(Peer::new(START, 0));
         }
         member.pass((!answers).into());
         assert_eq!(member.restore(Target::Time(member.facts.clock)), "ab");

@@ -51,6 +51,37 @@ fn only_a_new_history_creates_a_place_that_is_not_mounted() {
 }
 
 #[test]
+fn nothing_is_written_while_the_volume_of_a_stored_series_is_not_mounted() {
+    for restarts in [false, true] {
+        let mut member = Member::with("a");
+        let files = std::mem::take(&mut *member.store.files.lock());
+        member.store.fail("mount", ErrorKind::Other);
+        if restarts {
+            member.facts.was_series_stored = member.keeper.stored_series().is_some();
+            member = member.copy(true);
+        }
+        member.write("b", 3);
+        member.pass(40);
+        assert!(member.store.paths("").is_empty() && member.lag() >= 40);
+        assert_has(&member.report().failure.unwrap(), "mount the volume");
+        *member.store.files.lock() = files;
+        member.store.heal();
+        member.pass(5);
+        assert_eq!((member.lag(), member.restore(Target::Newest)), (0, "ab".into()));
+    }
+}
+
+#[test]
+fn a_member_whose_first_listing_hangs_counts_on_no_backups() {
+    let mut member = Member::with("a");
+    member.pass(97);
+    member = member.copy(true);
+    member.holds = Some(Work::List);
+    member.pass(4);
+    assert_eq!(member.lag(), 104);
+}
+
+#[test]
 fn rot_is_found_by_each_member_and_mended_by_the_leader() {
     for (folder, fulls) in [("/log/", 1), ("/full/", 2)] {
         let mut leader = Member::with("ab");

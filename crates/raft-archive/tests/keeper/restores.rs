@@ -17,20 +17,6 @@ fn verify(member: &Member) -> Result<Verified, Error> {
 }
 
 #[test]
-fn the_files_of_a_clone_never_join_those_of_the_original() {
-    for lost in ["none", "/seal/"] {
-        let mut original = Member::with("a");
-        let mut clone = original.copy(true);
-        clone.write("x", 4);
-        original.write("bc", 3);
-        original.store.lose(lost);
-        assert_eq!(original.restore(Target::Newest), "abc");
-        original.store.lose(&original.store.paths("/log/")[1]);
-        assert_has(&original.restore(Target::Newest), "have a gap");
-    }
-}
-
-#[test]
 fn a_cluster_leaves_a_history_that_has_another_past() {
     for (own, forgets) in [("", false), ("xc", false), ("xcd", false), ("...", true)] {
         let mut other = Member::with("a");
@@ -55,7 +41,7 @@ fn a_cluster_leaves_a_history_that_has_another_past() {
 fn one_wrong_clock_of_three_dates_nothing() {
     for (skew, peers) in [(-7_200_000, 2), (7_200_000, 2), (-7_200_000, 1), (1001, 2)] {
         let mut member = Member::with("a");
-        member.facts.peers = vec![Some(Peer::new(START, 0, None)); peers];
+        member.facts.peers = vec![Some(Peer::new(START, 0)); peers];
         member.facts.clock = member.facts.clock.saturating_add_signed(skew);
         member.write("bc", 3);
         assert_eq!([5, 6, 8, 9].map(|it| member.restore(second(it))), ["a", "ab", "ab", "abc"]);
@@ -184,7 +170,7 @@ fn writes_that_a_member_applies_after_an_absence_may_be_as_old_as_that() {
 fn a_time_on_which_two_clocks_disagree_is_refused_also_without_a_new_revision() {
     for (command, letters) in [("b", "ab"), (".", "a")] {
         let mut member = Member::with("a");
-        member.facts.peers = vec![Some(Peer::new(START - 15_000, 0, None)), None];
+        member.facts.peers = vec![Some(Peer::new(START - 15_000, 0)), None];
         member.write(command, 27);
         member.stop();
         assert_has(&member.said(), "a member's clock is 15 s behind");
@@ -605,7 +591,7 @@ fn a_log_that_takes_its_time_from_an_unsealed_file_does_not_vouch_for_it() {
             first.store.fail("put log", ErrorKind::PermissionDenied);
         }
         // One of two clocks is behind, so the file gets too early a time.
-        first.facts.peers = vec![Some(Peer::new(START - 20_000, 0, None)), None];
+        first.facts.peers = vec![Some(Peer::new(START - 20_000, 0)), None];
         first.apply("b");
         first.pass(35);
         assert_eq!(first.fulls().contains(&2), is_full, "{}", first.said());

@@ -127,7 +127,7 @@ fn a_stop_uploads_a_file_without_writes_only_if_the_member_has_caught_up() {
         let mut member = Member::with("a").copy(false);
         member.holds = holds;
         // Peers that respond confirm the clock, but not that the member has all older writes.
-        member.facts.peers = vec![Some(Peer::new(START, 0, None)); 2];
+        member.facts.peers = vec![Some(Peer::new(START, 0)); 2];
         member.apply(".");
         member.pass(5);
         member.store.count("put log");

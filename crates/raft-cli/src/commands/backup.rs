@@ -1,14 +1,17 @@
 //! `backup`: the continuous backups in a directory or a bucket. It needs no member.
 
+mod prune;
 mod service;
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use raft_archive::{Archive, Location, Point, Purpose, Recipients, Target, parse_time};
+use raft_archive::{Archive, Branches, Location, Point, Purpose, Recipients, Target, parse_time};
 use tokio::task::spawn_blocking;
 
+use self::prune::PruneArgs;
 use super::snapshot::restore::run_raftd;
 use crate::error::CliError;
 use crate::output::responses::Restorable;
@@ -21,11 +24,11 @@ pub(crate) enum BackupCommand {
     ///
     /// Each line shows a range of revisions with no gaps, and `raftd restore` can restore any point
     /// in that range. The line starts with the name of the backup series, which is the folder that
-    /// holds one cluster's backups.
+    /// holds one cluster's backups. If a cluster and its clone both wrote to a series, each of its
+    /// branches gets its own lines, named SERIES@ID.
     ///
-    /// This command only checks the names and sizes of the backup files. To check their contents,
-    /// use `backup verify`. For an S3 bucket, set the same AWS_ environment variables as on the
-    /// members.
+    /// This command doesn't check the contents of the backup files. To do that, use `backup
+    /// verify`. For an S3 bucket, set the same AWS_ environment variables as on the members.
     List(ListArgs),
     /// Check the backups by running a test restore
     ///
@@ -64,6 +67,12 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         point: PointArgs,
     },
+    /// Delete old backups now, before their retention has expired
+    ///
+    /// Keeps the newest full backups and every point that can be restored from them. The command
+    /// first reads those backups, and counts only the ones that are intact. You can run it while
+    /// the cluster is running.
+    Prune(PruneArgs),
 }
 
 /// A point of the backups; the newest by default.
@@ -118,9 +127,8 @@ impl PointArgs {
                 Err("--to-revision and --to-time cannot be combined; remove one of them".into())
             }
         };
-        let location = text(url).parse();
         Ok(Point {
-            location: location.map_err(|error| CliError::Usage(format!("invalid URL: {error}")))?,
+            location: location(&text(url))?,
             history: self.history.as_ref().map(|name| text(name).trim_end_matches('/').to_owned()),
             target: target.map_err(CliError::Usage)?,
             identity: self.identity.as_ref().map(Into::into),
@@ -151,48 +159,67 @@ pub(crate) struct ListArgs {
     /// Backup location, as set by the cluster's --backup-url
     #[arg(env = "ETCD_BACKUP_URL")]
     url: String,
+    /// File with the private key, to find a clone's files among encrypted backups
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
 }
 
 /// Runs `backup`.
 pub(crate) async fn run(format: Format, command: BackupCommand) -> Result<Report, CliError> {
-    let url = match command {
-        BackupCommand::List(ListArgs { url }) => url,
-        BackupCommand::Verify { url, point } => {
-            let verified = spawn_blocking(move || point.verify(&url, format)).await;
-            return verified.unwrap_or_else(|error| Err(CliError::Backups(error.to_string())));
+    let blocking = match command {
+        BackupCommand::List(ListArgs { url, identity }) => {
+            let location = location(&url)?;
+            let point = Point { location, history: None, target: Target::Newest, identity };
+            spawn_blocking(move || match list(&point) {
+                Ok(listed) => Ok(Report::new(&listed, format)),
+                Err(error) => Err(CliError::Backups(format!("{}: {error}", point.location))),
+            })
         }
+        BackupCommand::Verify { url, point } => spawn_blocking(move || point.verify(&url, format)),
+        BackupCommand::Prune(args) => spawn_blocking(move || prune::run(args, format)),
         BackupCommand::Export { url, file, point } => {
             return point.run("export", &[url, file], format);
         }
     };
-    let location: Location =
-        url.parse().map_err(|error| CliError::Usage(format!("invalid URL: {error}")))?;
-    let listed =
-        spawn_blocking(move || list(&location).map_err(|error| format!("{location}: {error}")));
-    let listed = listed.await.unwrap_or_else(|error| Err(error.to_string()));
-    Ok(Report::new(&listed.map_err(CliError::Backups)?, format))
+    blocking.await.unwrap_or_else(|error| Err(CliError::Backups(error.to_string())))
 }
 
-fn list(location: &Location) -> Result<Restorable, Box<dyn std::error::Error>> {
+fn location(url: &str) -> Result<Location, CliError> {
+    url.parse().map_err(|error| CliError::Usage(format!("invalid URL: {error}")))
+}
+
+fn list(point: &Point) -> Result<Restorable, Box<dyn std::error::Error>> {
     let (mut spans, mut faults) = (Vec::new(), Vec::new());
-    let archive = Archive::new(location.open()?, Recipients::default());
+    let archive = Archive::new(point.location.open()?, Recipients::default());
     let histories = archive.all_histories()?;
     if histories.is_empty() {
         return Err(
             "there are no backups here; check that this is the cluster's --backup-url".into()
         );
     }
-    for history in histories {
+    let (keys, mut listed) = (point.keys()?, Vec::new());
+    for series in histories {
+        let branches = match series.branches(&keys) {
+            Err(error) if error.is_denied() => Branches::default(),
+            branches => branches?,
+        };
+        if let Err(refusal) = branches.check_target(Target::Newest) {
+            faults.push(format!("{}: {refusal}", series.name()));
+        }
+        faults.extend(branches.unchecked);
+        listed.extend(if branches.all.is_empty() { vec![series] } else { branches.all });
+    }
+    for history in listed {
         // Keys that may list but not read still show the spans.
         let origin = history.origin().ok().flatten().unwrap_or_default();
-        let name = history.name();
+        let name = history.label();
         match history.restorable().map(|files| files.spans()) {
             Ok(own) if own.is_empty() => {
                 faults.push(format!(
                     "every full backup in the backup series {name} is missing or corrupted"
                 ));
             }
-            Ok(own) => spans.extend(own.iter().map(|it| (name.to_owned(), *it, origin.clone()))),
+            Ok(own) => spans.extend(own.iter().map(|it| (name.clone(), *it, origin.clone()))),
             Err(error) if error.is_denied() => faults.push(error.to_string()),
             Err(error) => return Err(error.into()),
         }

@@ -9,6 +9,17 @@ use super::addresses::words;
 use super::clients::time;
 use super::flag_table::{Group, WORKING, flag};
 use super::go_flags::Parsed;
+use super::source::Sources;
+
+const RECIPIENTS: &str = "backup-recipients";
+
+/// An empty variable or file entry normally counts as unset. For the recipients, that would let a
+/// template with a missing value turn encryption off, so we keep it for [`backups`] to reject.
+pub(super) fn keep_empty_recipients(parsed: &mut Parsed, sources: &Sources) {
+    if sources.contains_key(RECIPIENTS) {
+        parsed.values.entry(RECIPIENTS).or_default();
+    }
+}
 
 /// Reads the flags; `None` without `--backup-url`.
 pub(super) fn backups(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Option<BackupConfig> {
@@ -20,7 +31,8 @@ pub(super) fn backups(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Option
         return None;
     };
     let location = url.parse().map_err(|error| format!("--backup-url is invalid: {error}"));
-    let recipients = Recipients::parse(words(parsed.text("backup-recipients").unwrap_or_default()));
+    let keys = parsed.text(RECIPIENTS).map(words);
+    let recipients = keys.map_or_else(|| Ok(Recipients::default()), Recipients::parse);
     let recipients = recipients.map_err(|error| format!("--backup-recipients is invalid: {error}"));
     parsed.problems.extend(location.clone().err().into_iter().chain(recipients.clone().err()));
     // The other flags are checked even if the location is invalid, so that all problems are listed.

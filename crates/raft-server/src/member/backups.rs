@@ -4,6 +4,7 @@
 //! clears. So two clusters that were restored from the same backup do not mix their entries.
 
 use std::io::{self, Write};
+use std::path::Path;
 use std::sync::Arc;
 
 use raft_api::prost::Message as _;
@@ -23,8 +24,8 @@ use super::state_machine::{Machine, announcement, seed};
 use crate::config::{BackupConfig, PRODUCT_VERSION};
 
 /// Prepares the backups of a member whose store hasn't been loaded yet.
-pub(crate) fn open(config: &BackupConfig) -> io::Result<Scheduler> {
-    Scheduler::open(config, Tail::new(1, Scheduler::TAIL_BYTES_MAX))
+pub(crate) fn open(config: &BackupConfig, data_dir: &Path) -> io::Result<Scheduler> {
+    Scheduler::open(config, Tail::new(1, Scheduler::TAIL_BYTES_MAX), data_dir)
 }
 
 impl driver::Member for Member {

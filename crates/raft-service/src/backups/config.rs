@@ -17,7 +17,7 @@ pub struct BackupConfig {
     pub grows_interval: bool,
     /// How often newly committed log entries are backed up. Defaults to 3 s.
     pub log_interval: Duration,
-    /// Which backups to keep. Defaults to three days, with at most 100 full backups.
+    /// How long new backups are kept. Defaults to three days, with no limit on their number.
     pub retention: Retention,
     /// The public keys to encrypt backups to. By default, backups aren't encrypted.
     pub recipients: Recipients,
@@ -34,7 +34,7 @@ impl BackupConfig {
             interval: Duration::from_hours(1),
             grows_interval: false,
             log_interval: Duration::from_secs(3),
-            retention: Retention { count: 100, age: Duration::from_hours(72) },
+            retention: Retention { count: 0, age: Duration::from_hours(72) },
             recipients: Recipients::default(),
         }
     }

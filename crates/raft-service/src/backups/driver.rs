@@ -15,6 +15,7 @@ mod jobs;
 mod peers;
 mod progress;
 mod scheduler;
+mod stored;
 
 use std::error::Error;
 use std::io::{self, Write};
@@ -27,6 +28,7 @@ pub(super) use self::peers::ask_all;
 pub use self::peers::{PeerReport, Peers};
 pub use self::progress::ReplayProgress;
 pub use self::scheduler::{Counts, FirstStart, Scheduler};
+pub(super) use self::stored::write_line;
 
 /// The reason why a member couldn't do what the driver asked for.
 pub type Failure = Box<dyn Error + Send + Sync>;

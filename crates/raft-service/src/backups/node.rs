@@ -31,6 +31,9 @@ const TOPIC: &str = "raft-backups";
 /// How often a node that's replaying its log checks whether it has finished.
 const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How often a leader checks whether its peers have learned the name of a new series.
+const SPREAD_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A running node of a service.
 #[derive(Debug)]
 pub(super) struct Node {
@@ -73,6 +76,20 @@ impl Node {
             let (report, series) = (Some(PeerReport::of(&*self)), self.series.get());
             request.respond(Response { report, series }.encode_to_vec());
         }
+    }
+
+    /// Whether this member leads, and the next leader might not hear of its series yet.
+    ///
+    /// We wait only for peers that respond, because a peer may run a program without backups.
+    fn is_series_spreading(&self) -> bool {
+        if self.raft.leader() != Some(self.raft.id()) {
+            return false;
+        }
+        let membership = self.raft.metrics().status().membership;
+        let knows =
+            |node| if node == self.raft.id() { Some(true) } else { self.series.is_known_to(node) };
+        !membership.has_quorum(|node| knows(node) == Some(true))
+            && membership.voters().iter().any(|voter| knows(*voter) == Some(false))
     }
 
     /// The last entry in the tail. After a restart, a database is ahead of it until the node has
@@ -118,10 +135,12 @@ impl driver::Member for Node {
 
     async fn ask(&self, node: NodeId, _address: &str) -> Option<PeerReport> {
         let asked = timeout(PeerReport::RESPONSE_TIME_MAX, self.raft.ask_member(node, TOPIC));
-        let response = Response::decode(asked.await.ok()?.ok()?).ok()?;
-        if let Some(series) = response.series {
-            self.series.adopt(series).await;
-        }
+        let response = async { Response::decode(asked.await.ok()?.ok()?).ok() }.await;
+        let Some(response) = response else {
+            self.series.forget(node);
+            return None;
+        };
+        self.series.hear(node, response.series).await;
         response.report
     }
 
@@ -132,6 +151,11 @@ impl driver::Member for Node {
                 return Err(reason.into());
             }
             sleep(REPLAY_POLL_INTERVAL).await;
+        }
+        // A leader catches up before it writes to a series, so this holds back its first file.
+        while self.is_series_spreading() {
+            sleep(SPREAD_POLL_INTERVAL).await;
+            driver::ask_all(self).await;
         }
         Ok(())
     }

@@ -61,7 +61,8 @@ impl BackupPlan {
         data_dir: &Path,
     ) -> io::Result<Self> {
         check_complete(data_dir).map_err(io::Error::other)?;
-        let open = |backups| Scheduler::open(backups, Tail::for_service(Scheduler::TAIL_BYTES_MAX));
+        let tail = Tail::for_service(Scheduler::TAIL_BYTES_MAX);
+        let open = |backups| Scheduler::open(backups, tail, data_dir);
         Ok(Self {
             application: application.to_owned(),
             scheduler: backups.map(open).transpose()?.map(Arc::new),

@@ -27,6 +27,7 @@ use raft_runtime::{
 
 use super::driver::ReplayProgress;
 use super::replay::Replayer;
+use crate::recovery::unused;
 
 /// The directory that marks an unfinished restore. A database is replayed inside it.
 const MARKER: &str = "restoring";
@@ -280,6 +281,7 @@ impl Restorer {
         }
         let lineage = u128::from(state.reached.log_hash) << 64 | u128::from(restored.index);
         let machine = state.committed().map_err(|error| failed(error.to_string()))?;
+        unused::discard(data_dir, &[]).map_err(directory_error(data_dir))?;
         let store = || {
             let mut storage = FileStorage::open(data_dir).map_err(StartError::Storage)?;
             bootstrap_with_lineage(&mut storage, config, machine, HistoryId::new(lineage))?;
@@ -353,9 +355,9 @@ fn describe(point: &Point, series: &History, replayed: Replayed) -> Restored {
     let replayed = Replayed { may_be_later: false, ..replayed };
     Restored {
         index: replayed.at.index,
-        origin: format!("{} in backup series {}", format_time(replayed.at.millis), series.name()),
-        series: Some(series.name().to_owned()),
-        notes: point.notes(series, &replayed),
+        origin: format!("{} in backup series {}", format_time(replayed.at.millis), series.label()),
+        series: Some(series.label()),
+        notes: point.notes(&replayed),
     }
 }
 
@@ -409,11 +411,16 @@ impl<'a> Claim<'a> {
         }
     }
 
-    /// Lists the directory, apart from the marker and the folder that a new file system has.
+    /// Lists the directory, apart from the marker, the folder that a new file system has, and the
+    /// files of a node that never took part in a group.
     fn contents(&self) -> io::Result<Vec<PathBuf>> {
         let paths = fs::read_dir(self.directory)?.map(|entry| Ok(entry?.path()));
         let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
         paths.retain(|path| !path.ends_with(MARKER) && !path.ends_with("lost+found"));
+        if !self.is_new {
+            let leftovers = unused::leftovers(self.directory, &["database"]);
+            paths.retain(|path| !leftovers.contains(path));
+        }
         Ok(paths)
     }
 

@@ -6,23 +6,26 @@
 //! saves the newest name that it has heard of in its data directory, and members pass the name on
 //! with their reports.
 //!
-//! For example, node 1 leads in term 2 and starts series A. Nodes 2 and 3 learn the name within a
-//! second, and whichever of them leads next continues A. If node 1 fails before that, node 2 starts
-//! series B in term 3. When node 1 returns, it switches to B, because B's term is higher.
+//! For example, node 1 leads in term 2 and starts series A. It writes nothing until node 2 or 3 has
+//! learned the name, so whichever of them leads next hears of A and continues it. If node 1 fails
+//! before that, A has no files, and node 2 starts series B in term 3. When node 1 returns, it
+//! switches to B, because B's term is higher.
 //!
 //! A disagreement is harmless. Before a leader writes to a series, it compares the files there with
 //! its own log, and it starts a new series if they come from another group.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use parking_lot::Mutex;
 use raft_api::prost::{self, Message};
 use raft_archive::History;
-use raft_runtime::{ClusterId, Term};
+use raft_runtime::{ClusterId, NodeId, Term};
 use tokio::task::spawn_blocking;
+
+use super::driver::write_line;
 
 const FILE_NAME: &str = "backup-series";
 
@@ -48,6 +51,8 @@ pub(super) struct KnownSeries {
     newest: Mutex<Option<Series>>,
     /// The series in the file. The lock is held while the file is written.
     saved: Arc<Mutex<Option<Series>>>,
+    /// The series that each peer last reported, if any. Silent peers have no entry.
+    of_peers: Mutex<BTreeMap<NodeId, Option<Series>>>,
 }
 
 impl KnownSeries {
@@ -56,7 +61,8 @@ impl KnownSeries {
     pub(super) fn load(data_dir: &Path, cluster: ClusterId) -> Self {
         let path = data_dir.join(FILE_NAME);
         let saved = fs::read_to_string(&path).ok().and_then(|line| parse(&line, cluster));
-        Self { cluster, path, newest: Mutex::new(saved.clone()), saved: Arc::new(saved.into()) }
+        let (newest, of_peers) = (Mutex::new(saved.clone()), Mutex::default());
+        Self { cluster, path, newest, saved: Arc::new(saved.into()), of_peers }
     }
 
     pub(super) fn get(&self) -> Option<Series> {
@@ -71,8 +77,27 @@ impl KnownSeries {
         self.adopt(Series { term, predecessors, name: name.to_owned() }).await;
     }
 
+    /// Takes in what a peer has reported.
+    pub(super) async fn hear(&self, peer: NodeId, series: Option<Series>) {
+        self.of_peers.lock().insert(peer, series.clone());
+        if let Some(series) = series {
+            self.adopt(series).await;
+        }
+    }
+
+    /// Notes that a peer hasn't responded.
+    pub(super) fn forget(&self, peer: NodeId) {
+        self.of_peers.lock().remove(&peer);
+    }
+
+    /// Whether a peer has reported the newest series. Returns `None` if the peer is silent.
+    pub(super) fn is_known_to(&self, peer: NodeId) -> Option<bool> {
+        let reported = self.of_peers.lock().get(&peer)?.clone();
+        Some(reported == self.get())
+    }
+
     /// Switches to `series` if it's newer than the known one.
-    pub(super) async fn adopt(&self, series: Series) {
+    async fn adopt(&self, series: Series) {
         {
             let mut newest = self.newest.lock();
             // The name becomes part of a path, and it may come from a peer.
@@ -116,12 +141,7 @@ fn parse(line: &str, cluster: ClusterId) -> Option<Series> {
 
 fn write(path: &Path, cluster: ClusterId, series: &Series) -> io::Result<()> {
     let Series { term, predecessors, name } = series;
-    let partial = path.with_extension("part");
-    let mut file = File::create(&partial)?;
-    writeln!(file, "{:x} {term} {predecessors} {name}", cluster.get())?;
-    file.sync_all()?;
-    fs::rename(&partial, path)?;
-    File::open(path.with_file_name("."))?.sync_all()
+    write_line(path, &format!("{:x} {term} {predecessors} {name}", cluster.get()))
 }
 
 #[cfg(test)]

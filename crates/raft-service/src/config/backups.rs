@@ -35,9 +35,12 @@ pub(super) fn read(values: &mut Values<'_>, data_dir: Option<&Path>) -> Option<B
     config.retention.age = age.unwrap_or(config.retention.age);
     let count = values.parsed("backup_retention_count", "a number", |text| text.parse().ok());
     config.retention.count = count.unwrap_or(config.retention.count);
-    match Recipients::parse(values.list("backup_recipients").iter().map(String::as_str)) {
-        Ok(recipients) => config.recipients = recipients,
-        Err(error) => values.problems.push(format!("invalid backup_recipients: {error}")),
+    // Unlike other settings, an empty one doesn't count as unset, which would turn encryption off.
+    if values.is_given("backup_recipients") {
+        match Recipients::parse(values.list("backup_recipients").iter().map(String::as_str)) {
+            Ok(recipients) => config.recipients = recipients,
+            Err(error) => values.problems.push(format!("invalid backup_recipients: {error}")),
+        }
     }
     Some(config)
 }

@@ -93,7 +93,7 @@ pub(super) const BACKUPS: &[Setting] = &[
     setting("backup_interval", "TIME", "Time between full backups [default: 1h]"),
     setting("backup_log_interval", "TIME", "How often new writes are backed up [default: 3s]"),
     setting("backup_retention_age", "TIME", "How long to keep backups, or 0 [default: 72h]"),
-    setting("backup_retention_count", "NUMBER", "Full backups to keep, 0 for all [default: 100]"),
+    setting("backup_retention_count", "NUMBER", "Full backups to keep, 0 for all [default: 0]"),
     setting("backup_recipients", "LIST", "Public keys from age-keygen to encrypt backups for"),
 ];
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::time::Duration;
 
 use age::secrecy::ExposeSecret as _;
@@ -144,4 +145,89 @@ async fn writes_continue_and_failures_are_counted_while_the_location_is_gone() {
     site.reaches(index).await;
     group.stop().await;
     assert_eq!(site.numbers_at(&Source::Point(site.point(Target::Newest))).await, [1, 2]);
+}
+
+#[tokio::test]
+async fn a_leader_that_fails_right_after_the_first_backup_leaves_no_extra_series() {
+    let site = Site::new();
+    let mut group = Group::new(&site, "old", 7, 3).started();
+    site.reaches(1).await;
+    eventually("there is a leader", || group.any().raft().leader().is_some()).await;
+    let leader = group.any().raft().leader().map_or(1, raft_runtime::NodeId::get);
+    group.crash(leader).await;
+    site.reaches(group.write(1).await).await;
+    site.only_series();
+    group.stop().await;
+}
+
+#[tokio::test]
+async fn a_series_that_has_vanished_is_not_created_again_unless_the_url_has_changed() {
+    let mut site = Site::new();
+    let mut group = Group::new(&site, "old", 7, 1).started();
+    site.reaches(group.write(1).await).await;
+    group.stop().await;
+    fs::rename(site.path("backups"), site.path("unmounted")).unwrap();
+
+    let mut group = group.started();
+    group.write(2).await;
+    let backups = group.nodes[&1].1.clone();
+    let reports = || backups.status().failure.is_some_and(|it| it.contains("mount the backup"));
+    eventually("the missing series is reported", reports).await;
+    group.crash(1).await;
+    drop(backups);
+    assert!(!site.path("backups").exists());
+
+    site.config.location = Location::Directory(site.path("elsewhere"));
+    let mut group = Group::new(&site, "old", 7, 1).started();
+    site.reaches(group.write(3).await).await;
+    group.stop().await;
+}
+
+#[tokio::test]
+async fn a_restore_lists_the_branches_of_a_group_and_its_clone() {
+    let site = Site::new();
+    let mut group = Group::new(&site, "old", 7, 1).started();
+    let common = group.write(1).await;
+    site.reaches(common).await;
+    group.stop().await;
+    copy(&site.path("old-1"), &site.path("clone-1"));
+    copy(&site.path("backups"), &site.path("common"));
+
+    // Each group finds only the common files, as if both ran at the same moment.
+    for (name, numbers) in [("old", 2..3), ("clone", 7..10)] {
+        let mut group = Group::new(&site, name, 7, 1).started();
+        for number in numbers {
+            site.reaches(group.write(number).await).await;
+        }
+        group.stop().await;
+        fs::rename(site.path("backups"), site.path(name)).unwrap();
+        copy(&site.path("common"), &site.path("backups"));
+    }
+    for name in ["old", "clone"] {
+        copy(&site.path(name), &site.path("backups"));
+    }
+
+    let newest = site.point(Target::Newest);
+    let error = restorer().verify(&Source::Point(newest.clone())).unwrap_err().to_string();
+    let mut states = Vec::new();
+    for option in error.split("--history ").skip(1) {
+        let history = option.split(' ').next().map(str::to_owned);
+        states.push(site.numbers_at(&Source::Point(Point { history, ..newest.clone() })).await);
+    }
+    states.sort();
+    assert_eq!(states, [&[1, 2][..], &[1, 7, 8, 9]], "{error}");
+    let before = site.point(Target::Revision(common.cast_signed()));
+    assert_eq!(site.numbers_at(&Source::Point(before)).await, [1]);
+}
+
+/// Copies the files of a directory into another one, which may exist.
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        if entry.path().is_dir() {
+            copy(&entry.path(), &to.join(entry.file_name()));
+        } else {
+            fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+        }
+    }
 }

@@ -354,6 +354,99 @@ async fn a_large_store_is_backed_up_and_older_backups_are_pruned() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn backups_outlast_a_shorter_retention_until_the_operator_prunes_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let place = Place(dir.path().join("backups").display().to_string(), Vec::new());
+    let mut cluster = place.cluster(1, &["--backup-log-interval=100ms"]).await;
+    cluster.log(0).wait_for(0, "took a full backup").await;
+    cluster.stop(0).await;
+    let flags = ["--backup-interval=1ms", "--backup-retention-count=1"];
+    cluster.set_flags(0, &flags.map(str::to_owned));
+    cluster.restart(0).await;
+    for _ in 0..2 {
+        let lines = cluster.log(0).len();
+        eventually("a write", || async { cluster.client(0).write("k", "v").await }).await;
+        cluster.log(0).wait_for(lines, "took a full backup").await;
+    }
+    cluster.log(0).wait_for(0, "run raftctl backup prune").await;
+    assert_eq!(place.spans().await[0]["fromRevision"], 1);
+
+    cluster.stop(0).await;
+    let prune = |keep| Command::new(raftctl()).args(["backup", "prune", &place.0, keep]).output();
+    assert_eq!(prune("--keep=0").await.unwrap().status.code(), Some(2));
+    assert!(prune("--keep=1").await.unwrap().status.success());
+    let span = place.spans().await.remove(0);
+    assert!(span["fullBackups"] == 1 && span["fromRevision"].as_i64() > Some(1), "{span}");
+    assert_eq!(span["toRevision"], place.store(&cluster, &[]).await.unwrap().revision());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_volume_that_is_not_mounted_gets_no_backups_until_the_operator_starts_over() {
+    let dir = tempfile::tempdir().unwrap();
+    let volume = dir.path().join("volume");
+    let place = Place(volume.display().to_string(), Vec::new());
+    let mut cluster = place.cluster(1, &["--backup-log-interval=100ms"]).await;
+    let series = place.wait_for(1).await["history"].as_str().unwrap().to_owned();
+    cluster.stop(0).await;
+    std::fs::rename(&volume, dir.path().join("unmounted")).unwrap();
+    std::fs::create_dir(&volume).unwrap();
+
+    cluster.restart(0).await;
+    let revision = cluster.client(0).write("k", "v").await.unwrap();
+    cluster.log(0).wait_for(0, "is missing; mount the backup volume").await;
+    assert!(metric(&cluster, "raftd_backup_lag_seconds ").await > 0.0);
+    assert_eq!(std::fs::read_dir(&volume).unwrap().count(), 0);
+    std::fs::create_dir(volume.join(series)).unwrap();
+    place.wait_for(revision).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_reader_lists_the_branches_of_a_series_that_two_clusters_wrote_to() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let copy = async |from: &Path, to: &Path| {
+        let copied = Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().await;
+        assert!(copied.unwrap().success());
+    };
+    let place = Place(path("backups").display().to_string(), Vec::new());
+    let mut cluster = place.cluster(1, &["--backup-log-interval=1h"]).await;
+    place.wait_for(1).await;
+    let common = cluster.client(0).write("k", "common").await.unwrap();
+    cluster.stop(0).await;
+    copy(&cluster.data_dir(0), &path("data")).await;
+    copy(&path("backups"), &path("common")).await;
+
+    // Each cluster finds only the common files, as if both ran at the same moment.
+    for writes in [1, 3] {
+        cluster.restart(0).await;
+        for _ in 0..writes {
+            cluster.client(0).write("k", &format!("one of {writes}")).await.unwrap();
+        }
+        cluster.stop(0).await;
+        copy(&path("backups"), &path("both")).await;
+        std::fs::remove_dir_all(path("backups")).unwrap();
+        copy(&path("common"), &path("backups")).await;
+        cluster.wipe(0);
+        copy(&path("data"), &cluster.data_dir(0)).await;
+    }
+    copy(&path("both"), &path("backups")).await;
+
+    let error = place.store(&cluster, &[]).await.unwrap_err();
+    let verify = Command::new(raftctl()).args(["backup", "verify", &place.0]).output().await;
+    assert_eq!(verify.unwrap().status.code(), Some(1));
+    let mut revisions = Vec::new();
+    for span in place.spans().await {
+        let label = span["history"].as_str().unwrap();
+        assert!(error.contains(&format!("--history {label} ")), "{error}");
+        let store = place.store(&cluster, &[format!("--history={label}")]).await.unwrap();
+        revisions.push(store.revision() - common);
+    }
+    revisions.sort_unstable();
+    assert_eq!(revisions, [1, 3]);
+    place.store(&cluster, &[format!("--to-revision={common}")]).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn encrypted_backups_need_their_key_and_reach_each_expiry_and_time() {
     let (dir, key) = (tempfile::tempdir().unwrap(), age::pq::Identity::generate());
     let place = Place(dir.path().join("backups").display().to_string(), Vec::new());

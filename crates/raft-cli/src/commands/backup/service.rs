@@ -42,7 +42,7 @@ pub(super) fn verify(
         );
         return Err(failed(format!("{}; {restorable}", audit.problems.join("; "))));
     }
-    let (application, name) = (escaped(application.as_bytes()), series.name().to_owned());
+    let (application, name) = (escaped(application.as_bytes()), series.label());
     let mut checked = Checked { application, series: name, audit, opened: None, notes: Vec::new() };
     if !checked.audit.is_encrypted || point.identity.is_some() {
         let restored = series.restore(point.target, &keys, &mut Envelopes::default());
@@ -50,7 +50,11 @@ pub(super) fn verify(
         // Every entry has its own revision, so a full backup is never later than its revision.
         replayed.may_be_later = false;
         checked.opened = Some(replayed.at);
-        checked.notes = point.notes(series, &replayed);
+        checked.notes = point.notes(&replayed);
+    } else {
+        let branches = series.branches(&keys).map_err(|error| failed(error.to_string()))?;
+        branches.check_target(point.target).map_err(|error| failed(error.to_string()))?;
+        checked.notes = branches.unchecked;
     }
     Ok(Report::new(&checked, format))
 }

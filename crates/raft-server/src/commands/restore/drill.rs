@@ -73,7 +73,7 @@ impl DrillOptions {
         let (history, keys, mut state) = point::open(&self.point, files.as_ref(), Purpose::Verify)?;
         let Verified { replayed, has_damage, is_chained, compared, .. } =
             history.verify(self.point.target, &keys, &mut state).map_err(|it| it.to_string())?;
-        let (at, name) = (replayed.at, history.name());
+        let (at, name) = (replayed.at, history.label());
         let log = if is_chained {
             "the commands in the backed-up log match the hash that the cluster recorded"
         } else {
@@ -102,7 +102,7 @@ impl DrillOptions {
             "time": format_time(at.millis),
             "damaged": has_damage,
         });
-        self.print(text, json, &self.point.notes(&history, &replayed));
+        self.print(text, json, &self.point.notes(&replayed));
         if has_damage {
             return Err(
                 "some backup files are missing, corrupted, or encrypted with a different key; see \

@@ -72,12 +72,12 @@ pub(super) fn restore(point: &Point, files: Option<&Files>) -> Result<Source, Re
     let replayed = replayed.map_err(|error| failed(error.to_string()))?;
     let Replayer { machine, term, .. } = state;
     let at = replayed.at;
-    let notes = point.notes(&history, &replayed);
+    let notes = point.notes(&replayed);
     // Members that restore different points get different clusters, and refuse each other.
     let mut hash = Sha256::new_with_prefix(history.name());
     let digest = machine.store.read_digest().map_err(|error| failed(error.to_string()))?;
     hash.update([at.revision.to_le_bytes(), digest.to_le_bytes()].concat());
-    let origin = format!("{} in backup series {}", format_time(at.millis), history.name());
+    let origin = format!("{} in backup series {}", format_time(at.millis), history.label());
     Ok(Source {
         machine: machine.for_new_cluster(),
         origin,

@@ -75,7 +75,7 @@ pub(super) const ROWS: &[Row] = &[
     works(
         Group::Member,
         "cors",
-        "*",
+        "",
         "https://console.example.org",
         "Comma-separated origins whose web pages may call the JSON API, or '*' to allow any \
          origin.",
@@ -83,10 +83,10 @@ pub(super) const ROWS: &[Row] = &[
     works(
         Group::Member,
         "host-whitelist",
-        "*",
+        "",
         "etcd.example.org,127.0.0.1",
-        "Comma-separated host names to accept in the Host header of plaintext HTTP/1.1 requests, \
-         or '*' to accept any host.",
+        "Comma-separated host names to accept in plaintext HTTP/1.1 requests, besides IP \
+         addresses, localhost, and the advertised hosts, or '*' to accept any host.",
     ),
     works(
         Group::Member,
@@ -242,15 +242,15 @@ pub(super) const ROWS: &[Row] = &[
         "backup-retention-age",
         "72h",
         "72h",
-        "How long to keep backups, or 0 for no limit. This determines how far back you can \
+        "How long to keep new backups, or 0 for no limit. This determines how far back you can \
          restore.",
     ),
     works(
         Group::Backups,
         "backup-retention-count",
+        "0",
         "100",
-        "100",
-        "Maximum number of full backups to keep, or 0 for no limit.",
+        "Maximum number of new full backups to keep, or 0 for no limit.",
     ),
     works(
         Group::Backups,

@@ -1,4 +1,4 @@
-//! What members tell each other about backups, so that no single clock or flag decides.
+//! What members tell each other about backups, so that no single clock or disk decides.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raft_api::prost::{self, Message};
-use raft_archive::{Peer, Retention};
+use raft_archive::Peer;
 use raft_runtime::{NodeId, Raft};
 use tokio::time::{sleep, timeout};
 
@@ -22,7 +22,10 @@ const ASK_INTERVAL_WITHOUT_SERIES: Duration = Duration::from_millis(500);
 /// The lag of a peer is out of date after this time.
 const LAG_MILLIS_MAX: u64 = 20_000;
 
-/// A member's clock, lag, and retention settings, as a protobuf message. Times are in milliseconds.
+/// A member's clock and lag, as a protobuf message. Times are in milliseconds.
+///
+/// Tags 3 and 4 are reserved. Earlier releases read them as retention settings, and without them,
+/// a leader of such a release deletes no backups.
 #[derive(Clone, Copy, Message)]
 #[prost(prost_path = "prost")]
 pub struct PeerReport {
@@ -31,12 +34,11 @@ pub struct PeerReport {
     /// `None` without `--backup-url`.
     #[prost(uint64, optional, tag = "2")]
     lag: Option<u64>,
-    #[prost(uint64, tag = "3")]
-    retention_count: u64,
-    #[prost(uint64, tag = "4")]
-    retention_age: u64,
     #[prost(bool, tag = "5")]
     is_corrupt: bool,
+    /// The [series and location](super::stored) in which the member has seen backups, or zero.
+    #[prost(fixed64, tag = "6")]
+    stored_series: u64,
 }
 
 impl PeerReport {
@@ -48,11 +50,9 @@ impl PeerReport {
     pub fn of(member: &impl Member) -> Self {
         let millis = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
         let scheduler = member.scheduler();
-        let retention = scheduler.map(|scheduler| scheduler.config.retention);
         Self {
             lag: scheduler.map(|scheduler| millis(scheduler.report(member).lag)),
-            retention_count: retention.map_or(0, |retention| retention.count as u64),
-            retention_age: retention.map_or(0, |retention| millis(retention.age)),
+            stored_series: scheduler.map_or(0, |scheduler| scheduler.stored.get()),
             clock: clock::unix_millis(),
             is_corrupt: member.state().is_corrupt,
         }
@@ -78,11 +78,14 @@ impl Peers {
     pub(super) fn facts(&self, raft: &Raft) -> Vec<Option<Peer>> {
         let peer = |node| {
             let Heard { report, at } = *self.heard.lock().get(&node)?;
-            let count = report.retention_count.try_into().unwrap_or(usize::MAX);
-            let retention = Retention { count, age: Duration::from_millis(report.retention_age) };
-            Some(Peer::new(report.clock, at, report.lag.and(Some(retention))))
+            Some(Peer::new(report.clock, at))
         };
         others(raft).into_keys().map(peer).collect()
+    }
+
+    /// Whether a peer has seen backups in the series and location with this fingerprint.
+    pub(super) fn have_seen(&self, fingerprint: u64) -> bool {
+        self.heard.lock().values().any(|heard| heard.report.stored_series == fingerprint)
     }
 
     pub(super) fn alarms(&self) -> u64 {

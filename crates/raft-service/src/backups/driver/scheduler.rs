@@ -1,6 +1,7 @@
 //! Feeds a member's facts to the keeper, starts the keeper's jobs, and logs what happens.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::jobs::{self, on_thread};
+use super::stored::StoredSeries;
 use super::{Exit, Member};
 use crate::backups::BackupConfig;
 use crate::clock;
@@ -25,7 +27,8 @@ const FAILURE_LOG_MILLIS: u64 = 60_000;
 /// The backups of a member that has a backup location.
 #[derive(Debug)]
 pub struct Scheduler {
-    pub(super) config: BackupConfig,
+    config: BackupConfig,
+    pub(super) stored: StoredSeries,
     archive: Archive,
     tail: Tail,
     keeper: Mutex<Keeper>,
@@ -66,18 +69,20 @@ impl Scheduler {
     pub const TAIL_BYTES_MAX: usize = 64 << 20;
 
     /// Prepares to back up the commands in `tail`, without contacting the backup location.
-    /// Timestamp the commands with [`clock::monotonic_millis`].
+    /// Timestamp the commands with [`clock::monotonic_millis`]. `data_dir` is the member's data
+    /// directory, where it remembers that the location has had backups.
     ///
     /// # Errors
     ///
     /// Fails if the settings of the location are incomplete, or this build doesn't support it.
-    pub fn open(config: &BackupConfig, tail: Tail) -> io::Result<Self> {
+    pub fn open(config: &BackupConfig, tail: Tail, data_dir: &Path) -> io::Result<Self> {
         let archive = config.open()?;
         let schedule = Schedule::new(config.interval, config.log_interval, config.retention);
         let keeper =
             Keeper::new(archive.clone(), tail.clone(), schedule, clock::monotonic_millis());
         Ok(Self {
             config: config.clone(),
+            stored: StoredSeries::load(data_dir),
             archive,
             tail,
             keeper: keeper.into(),
@@ -140,6 +145,10 @@ impl Scheduler {
         let leads = raft.leader() == Some(raft.id()) && !state.is_corrupt;
         facts.leads = leads.then(|| raft.term().get());
         facts.applied = state.applied;
+        facts.was_series_stored = state.series.as_ref().is_some_and(|series| {
+            let fingerprint = self.config.location.fingerprint(series);
+            self.stored.get() == fingerprint || member.peers().have_seen(fingerprint)
+        });
         facts.history = state.series;
         facts.state_bytes = state.state_bytes;
         keeper.set_interval(self.config.interval_for(state.state_bytes));
@@ -167,6 +176,10 @@ impl Scheduler {
     pub(super) async fn run<M: Member>(self: &Arc<Self>, member: &Arc<M>) -> bool {
         let mut running = self.jobs.lock().await;
         loop {
+            let stored = self.keeper.lock().stored_series().map(str::to_owned);
+            if let Some(series) = stored {
+                self.stored.set(self.config.location.fingerprint(&series)).await;
+            }
             let (jobs, may_stop) = self.ask(&**member, |keeper, facts| {
                 let jobs: Vec<_> = std::iter::from_fn(|| keeper.next_job(facts)).collect();
                 (jobs, keeper.may_stop())
