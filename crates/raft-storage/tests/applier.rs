@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use crate::support::snapshots::committed_with;
 use crate::support::{GROUPS, id, identity, snapshot};
 use bytes::Bytes;
-use raft_core::codec::{decode_payload, encode_payload_header};
+use raft_core::codec::{decode_membership, decode_payload, encode_payload_header};
 use raft_core::{
     Apply, ApplyJob, Body, Capture, Checksum, Durable, Entry, EntryId, Epoch, FatalError,
     InMemoryStateMachine, Index, InstallSnapshot, Message, NodeId, Payload, RaftConfig, RaftNode,
@@ -241,7 +241,16 @@ fn what_survived_on_disk_is_not_applied_again() {
     survivor.start().replay(&before_restart).unwrap();
     let told = Arc::clone(&survivor.told);
     told.lock().unwrap().clear();
-    let mut applier = survivor.start();
+    let (first, held) = (before_restart[0].id, before_restart[3].id);
+    let payloads = before_restart.iter().map(|entry| &entry.payload);
+    let memberships = payloads
+        .filter(|payload| payload.kind() == raft_core::PayloadKind::Membership)
+        .map(|payload| decode_membership(payload.bytes().clone()).unwrap())
+        .collect();
+    let terms = vec![(first.index, first.term)];
+    let log = Restored { terms, memberships, last: held, ..Restored::default() };
+    let mut applier = Applier::new(survivor).recover(&log, None).unwrap();
+    assert!(applier.read(held.index, Ticket::new(9), Query::Barrier).is_some(), "it is inside");
     let mut answers = Vec::new();
     for apply in jobs {
         let applied_here = apply.entries()[0].id.index;

@@ -267,15 +267,15 @@ impl World {
             self.exchange(all[0], *node)?;
         }
         self.story.push("calm".to_owned());
-        let mut result = self.run_calmly(Goal::Recover)?;
+        let mut result = self.run_calmly(&Goal::Recover)?;
         if let Err(planner::Failure::Missing(lost)) = result {
             self.check_lost(&lost)?;
             // The operator has no backups, and follows the error's other remedy.
             for id in lost {
-                self.run_calmly(Goal::Delete(id))?
+                self.run_calmly(&Goal::Delete(id))?
                     .map_err(|failure| format!("lost group {id} is not deleted: {failure:?}"))?;
             }
-            result = self.run_calmly(Goal::Recover)?;
+            result = self.run_calmly(&Goal::Recover)?;
         }
         match result {
             // The operator has been told about a conflict.
@@ -286,7 +286,7 @@ impl World {
     }
 
     /// Runs an operation to its end while there are no faults, and returns its result.
-    fn run_calmly(&mut self, goal: Goal) -> Result<Result<(), planner::Failure>, String> {
+    fn run_calmly(&mut self, goal: &Goal) -> Result<Result<(), planner::Failure>, String> {
         let node = *self.nodes.keys().next().expect("there are nodes");
         let mut caller = Caller::patient(node, goal.clone());
         for _ in 0..STORM_STEPS {

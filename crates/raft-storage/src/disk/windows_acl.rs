@@ -17,6 +17,7 @@ const ALLOWED: [&str; 3] = ["*S-1-3-4", "*S-1-5-18", "*S-1-5-32-544"];
 /// # Errors
 ///
 /// Fails if `icacls` does, for example because the file system has no permissions.
+#[cfg_attr(not(windows), expect(unreachable_pub, reason = "it is exported only on Windows"))]
 pub fn make_private(path: &Path) -> io::Result<()> {
     let reason = match command(path)?.output() {
         Ok(output) if output.status.success() => return Ok(()),
