@@ -475,6 +475,9 @@ pub const REGISTRY: &[Mutant] = &[
         "Backup files are chained by index alone, even if they come from different logs.",
     ),
     mutant("B7", "DUR", "Only the leader reports backup lag."),
+    mutant("B8", "DUR", "A leader applies its own retention to backups that others have written."),
+    mutant("B9", "DUR", "A restore chooses between the backups of a cluster and its clone."),
+    mutant("B10", "LIVE", "A restore takes any overlapping backup files for a clone's."),
     mutant("V1", "LIN", "A transaction's comparison treats an unreadable value as a missing key.")
         .unseen(OF_THE_STORE),
     mutant("V2", "DUR", "The key-value store deletes value files that it still needs.")

@@ -9,7 +9,7 @@ mod log;
 mod member;
 mod store;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raft_archive::Retention;
@@ -27,6 +27,9 @@ const SITE: Site = Site::Snapshot;
 const START: u64 = 1_800_000_000_000;
 const STEP: u64 = 500;
 const STORM_STEPS: u64 = 200;
+
+/// The retention of a member with a mistyped flag, and of some clones.
+const SHORT: Retention = Retention { count: 1, age: Duration::from_secs(1) };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
@@ -77,6 +80,8 @@ struct World {
     faults: BTreeSet<Fault>,
     /// The hash of each state that any cluster has had.
     states: BTreeSet<u64>,
+    /// For each log file, the index and the state's hash at each entry that it covers.
+    log_files: BTreeMap<String, Vec<(usize, u64)>>,
     draws: u32,
 }
 
@@ -112,6 +117,7 @@ fn run(choices: &Choices) -> Result<(), String> {
         retention,
         faults: is_old.then_some(Fault::Version).into_iter().collect(),
         states: BTreeSet::from([0]),
+        log_files: BTreeMap::new(),
         draws: 0,
         interval: Duration::from_secs(*choices.pick(SITE, &[8, 8, 3600])),
     };
@@ -147,6 +153,7 @@ impl World {
     /// Lets time pass, in which a client writes with this chance in a million.
     fn step(&mut self, clusters: &mut [Cluster], load: u64) -> Result<(), String> {
         self.now += STEP;
+        self.store.set_time(self.now);
         for cluster in clusters {
             // Clones often get equal commands, so that the last one does not tell them apart.
             let writes = [Command::Write(0), Command::Write(1), Command::Write(1), Command::Other];
@@ -222,7 +229,12 @@ impl Cluster {
             Fault::Vanish => world.store.lose(),
             Fault::Rot => world.store.rot(),
             Fault::Clone | Fault::SetBack => {
-                let flags: Vec<Flags> = self.members.iter().map(|member| member.flags).collect();
+                let mut flags: Vec<Flags> = self.members.iter().map(|it| it.flags).collect();
+                if fault == Fault::Clone && world.has_had(&[Fault::Flags]) {
+                    for flags in &mut flags {
+                        flags.retention = SHORT;
+                    }
+                }
                 let log = self.log.without_last(*choices.pick(SITE, &[0, 2, 20]));
                 let copy = Self::start(log, &flags, world);
                 if fault == Fault::Clone {
@@ -234,10 +246,9 @@ impl Cluster {
                 let flags = &mut member.flags;
                 flags.is_old ^= fault == Fault::Version;
                 flags.key ^= u64::from(fault == Fault::Keys);
-                // The last member keeps the flags that the operator means.
                 flags.has_url ^= fault == Fault::Flags && number == 1;
-                if fault == Fault::Flags && number == 0 && size > 1 {
-                    flags.retention = Retention { count: 1, age: Duration::from_secs(1) };
+                if fault == Fault::Flags && number == 0 {
+                    flags.retention = SHORT;
                 }
                 member.restart(&self.log, world);
             }
@@ -258,6 +269,8 @@ mod tests {
         let usual = (0..75 * crate::thorough::times())
             .chain([7_006_867, 7_008_693, 7_006_502, 7_609_921, 77_100_518, 77_202_894, 99_411_052])
             .chain([99_819_522])
+            // A seal with a longer retention vanishes, and a cluster stays in a series with a fork.
+            .chain([1047, 8388])
             .collect();
         let seeds: Vec<u64> = std::env::var("RAFT_BACKUP_SEEDS").map_or(usual, |text| {
             let (first, end) = text.split_once("..").expect("a range such as 1000..2000");

@@ -1,11 +1,12 @@
 //! What backups promise, checked with real restores.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft_archive::{Error, History, Identities, Piece, Target};
+use raft_archive::{Error, History, Identities, Piece, Retention, Target};
 
 use super::log::{Log, State};
-use super::store::Sickness;
+use super::store::{Destination, Promise, Sickness};
 use super::{Cluster, Fault, SITE, START, STEP, World};
 
 /// The faults that change the store behind the back of a member.
@@ -28,6 +29,17 @@ fn restore(history: &History, target: Target) -> Result<State, Error> {
     history.restore(target, &Identities::default(), &mut state).map(|_| state)
 }
 
+/// Whether a restore gives a state of this log, if the operator names the right branch.
+fn restores_state_of(log: &Log, history: &History, target: Target) -> bool {
+    match restore(history, target) {
+        Err(Error::Branches { .. }) => {
+            let branches = history.branches(&Identities::default()).unwrap_or_default();
+            branches.all.iter().any(|branch| restores_state_of(log, branch, target))
+        }
+        restored => restored.is_ok_and(|state| log.has(&state)),
+    }
+}
+
 impl World {
     fn history_of(&self, log: &Log, key: Option<u64>) -> History {
         self.store.history(log.last().history.as_ref().map_or("none", |it| &it.0), key)
@@ -40,7 +52,7 @@ impl World {
             std::iter::once_with(|| history.catalogue().unwrap_or_default().fulls).flatten();
         let later = fulls.map(|full| full.end.revision).filter(|later| *later > revision);
         let mut targets = std::iter::once(revision).chain(later).map(Target::Revision);
-        revision == 0 || targets.any(|it| restore(&history, it).is_ok_and(|it| log.has(&it)))
+        revision == 0 || targets.any(|it| restores_state_of(log, &history, it))
     }
 
     /// All writes that are older than the lag of a member can be restored with its key.
@@ -102,12 +114,34 @@ impl World {
             {
                 Err(format!("a restore to a time gives a later write: {revision} at {time}"))
             }
+            Ok(_) if target == Target::Newest && self.has_rival_files(name) => {
+                Err("a restore has chosen between two clusters".to_owned())
+            }
             Ok(_) if target == Target::Time(time) && is_dated => {
                 self.check_nothing_omitted(&history, log, time)
             }
             Err(error @ Error::Replay { .. }) => Err(error.to_string()),
+            Err(error @ Error::Branches { .. }) if !is_forked => Err(format!("no fork: {error}")),
             Ok(_) | Err(_) => Ok(()),
         }
+    }
+
+    /// Notes which states a file holds, if it's a log file. `log` is the log of its writer.
+    pub(super) fn record_log_file(&mut self, path: String, log: &Log) -> Option<()> {
+        let name = path.split_once("/log/")?.1.strip_suffix(".log")?;
+        let after: usize = name.rsplit_once("-a")?.1.parse().ok()?;
+        let entries = after + 1..=name[..20].parse().ok()?;
+        self.log_files.insert(path, entries.map(|index| (index, log.0[index].hash)).collect());
+        Some(())
+    }
+
+    /// Whether two intact log files of a series give different states for one entry.
+    fn has_rival_files(&self, series: &str) -> bool {
+        let is_stored = |path: &str| path.starts_with(series) && self.store.has_file(path);
+        let files = self.log_files.iter().filter(|(path, _)| is_stored(path));
+        let (mut entries, mut hashes) = (files.flat_map(|(_, entries)| entries), BTreeMap::new());
+        !self.has_had(&[Fault::Rot])
+            && entries.any(|(index, hash)| *hashes.entry(index).or_insert(hash) != hash)
     }
 
     /// A restore to a time includes all earlier writes, unless it says that the backups end there.
@@ -125,8 +159,18 @@ impl World {
         Ok(())
     }
 
-    /// The oldest revision that the retention keeps.
-    fn oldest_kept(&self, log: &Log) -> i64 {
+    /// The oldest revision that the retention keeps. If members have different retentions, only the
+    /// seals in `store` say which one applies, so a seal that has vanished promises nothing.
+    fn oldest_kept(&self, log: &Log, store: &Destination) -> i64 {
+        if self.has_had(&[Fault::Flags]) {
+            let (series, promises) = (self.history_of(log, None), self.store.promises());
+            let kept = promises.iter().filter(|promise| {
+                let is_stored = promise.series == series.name() && promise.path.contains("/seal/");
+                is_stored && store.has_file(&promise.path) && !self.has_expired(promise, &promises)
+            });
+            let entry = kept.filter_map(|promise| log.0.get(promise.index));
+            return entry.map(|entry| entry.revision).min().unwrap_or_else(|| log.last().revision);
+        }
         let mut fulls = self.store.fulls_ever(self.history_of(log, None).name());
         // Version 0.2 counts two full backups of one state as two.
         fulls.dedup_by(|one, other| one == other && !self.has_had(&[Fault::Version]));
@@ -137,14 +181,39 @@ impl World {
         by_count.max(age.map_or(0, |age| log.revision_at(self.now - age + STEP)))
     }
 
+    /// Whether the retention that a full backup was written with has run out, by the true time.
+    fn has_expired(&self, promise: &Promise, all: &[Promise]) -> bool {
+        let Retention { count, age } = promise.retention;
+        let later = all.iter().filter(|it| it.series == promise.series && it.index > promise.index);
+        let replaced_at = later.clone().map(|later| later.made_at).min().unwrap_or(self.now);
+        let alike = later.filter(|later| later.retention == promise.retention);
+        let successors: BTreeSet<usize> = alike.map(|later| later.index).collect();
+        (!age.is_zero() && Duration::from_millis(self.now - replaced_at) >= age)
+            || (count > 0 && successors.len() >= count)
+    }
+
+    /// No member of any cluster has deleted a full backup before its own retention has run out.
+    fn check_promises(&self, before: &Destination) -> Result<(), String> {
+        let promises = self.store.promises();
+        let is_deleted = |path: &str| before.has_file(path) && !self.store.has_file(path);
+        let mut deleted =
+            promises.iter().filter(|it| it.path.contains("/seal/") && is_deleted(&it.path));
+        match deleted.find(|promise| !self.has_expired(promise, &promises)) {
+            Some(promise) => Err(format!("a backup was deleted too early: {promise:?}")),
+            None => Ok(()),
+        }
+    }
+
     /// No point within the retention was lost by the deletions since the last call.
     pub(super) fn check_pruning(&self, log: &Log) -> Result<(), String> {
         let Some(before) = self.store.before_pruning() else { return Ok(()) };
-        let (after, oldest) = (self.history_of(log, None), self.oldest_kept(log));
+        self.check_promises(&before)?;
+        let (after, oldest) = (self.history_of(log, None), self.oldest_kept(log, &before));
         let before = before.history(after.name(), None);
         for target in [oldest, oldest + 1, log.last().revision].map(Target::Revision) {
             if let Err(error) = restore(&after, target)
-                && restore(&before, target).is_ok_and(|state| log.has(&state))
+                && restores_state_of(log, &before, target)
+                && !restores_state_of(log, &after, target)
             {
                 return Err(format!("pruning has lost a point that is kept: {target:?}: {error}"));
             }
@@ -184,11 +253,14 @@ impl World {
             return Err(format!("a member still reports {report:?}"));
         }
         let (key, newest, mut state) = (members[0].flags.key, log.last().revision, State::new(0));
-        let drill = self.history_of(log, Some(key)).verify(
-            Target::Newest,
-            &Identities::default(),
-            &mut state,
-        );
+        // A cluster stays in its series if a clone's last file arrives behind its newest backups.
+        let series = self.history_of(log, Some(key));
+        let branches = series.branches(&Identities::default()).unwrap_or_default().all;
+        let is_forked = self.has_had(&[Fault::Clone, Fault::SetBack]);
+        let own =
+            branches.iter().rfind(|it| is_forked && restores_state_of(log, it, Target::Newest));
+        let drill =
+            own.unwrap_or(&series).verify(Target::Newest, &Identities::default(), &mut state);
         let drill = drill.map_err(|error| format!("the drill has failed: {error}"))?;
         if drill.has_damage
             || drill.replayed.at.revision != newest
@@ -206,14 +278,14 @@ impl World {
         if let Some(file) = files.logs.iter().find(falls) {
             return Err(format!("the time falls at {}", file.end));
         }
-        let is_unforked = !self.has_had(&[Fault::Clone, Fault::SetBack]);
-        if is_unforked
+        if !is_forked
             && log.0.iter().any(|it| it.history.is_some() && it.history != log.last().history)
         {
             return Err("the cluster has left its history without a cause".to_owned());
         }
         let first = self.store.fulls_ever(history.name()).last().and_then(|it| log.0.get(*it));
-        let oldest = self.oldest_kept(log).max(first.map_or(0, |entry| entry.revision));
+        let oldest =
+            self.oldest_kept(log, &self.store).max(first.map_or(0, |entry| entry.revision));
         let mut kept =
             (oldest..=newest).filter(|_| !self.has_had(&SILENT) && !self.has_had(&LOSSY));
         kept.try_for_each(|revision| {

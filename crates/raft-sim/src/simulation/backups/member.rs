@@ -63,7 +63,8 @@ impl Member {
         }
         let mut schedule = Schedule::new(world.interval, Duration::from_secs(1), flags.retention);
         schedule.store_key = flags.key;
-        let keeper = Keeper::new(world.store.archive(flags.key), state.tail.clone(), schedule, 0);
+        let archive = world.store.archive(flags.key, flags.retention);
+        let keeper = Keeper::new(archive, state.tail.clone(), schedule, 0);
         Self {
             flags,
             state,
@@ -108,7 +109,13 @@ impl Member {
     fn advance(&mut self, work: Running, log: &mut Log, world: &mut World) -> Option<Running> {
         let (keeper, facts) = (self.keeper.as_mut()?, &self.facts);
         let command = match work {
-            Running::Job(Job::Store(task)) => return Some(Running::Done(task.run().into())),
+            Running::Job(Job::Store(task)) => {
+                let (puts, done) = (world.store.puts(), task.run());
+                for path in world.store.puts_from(puts) {
+                    world.record_log_file(path, log);
+                }
+                return Some(Running::Done(done.into()));
+            }
             Running::Job(Job::Freeze) => {
                 return Some(Running::Full(keeper.freeze(facts)?.into(), self.state.encode()));
             }
@@ -143,7 +150,10 @@ impl Member {
             log.append(Command::Name(History::new_name(clock, world.random())), world);
             return Ok(());
         };
-        let (history, now) = (world.store.archive(0).history(name), tail.position(applied, clock));
+        let (history, now) = (
+            world.store.archive(0, self.flags.retention).history(name),
+            tail.position(applied, clock),
+        );
         let writer = match self.writer.take() {
             Some(writer) => writer,
             None => {
@@ -183,8 +193,7 @@ impl Cluster {
         let hears = self.members[number].hears_from <= now;
         let answer = |(_, Member { flags, .. }): (usize, &Member)| {
             let clock = now.saturating_add_signed(flags.skew);
-            (hears && !flags.is_old)
-                .then(|| Peer::new(clock, own_time, flags.has_url.then_some(flags.retention)))
+            (hears && !flags.is_old).then(|| Peer::new(clock, own_time))
         };
         let peers =
             self.members.iter().enumerate().filter(|it| it.0 != number).map(answer).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raft_archive::{Archive, Content, History, Recipients, Store};
+use raft_archive::{Archive, Content, History, Recipients, Retention, Store};
 
 use super::SITE;
 use crate::choice::Choices;
@@ -52,6 +52,19 @@ struct Shared {
     /// The paths of all uploads.
     puts: Vec<String>,
     sickness: Sickness,
+    now: u64,
+    /// Every upload of a full backup or of its seal.
+    promises: Vec<Promise>,
+}
+
+/// How long the writer of a full backup wanted it kept.
+#[derive(Clone, Debug)]
+pub(super) struct Promise {
+    pub(super) path: String,
+    pub(super) series: String,
+    pub(super) index: usize,
+    pub(super) retention: Retention,
+    pub(super) made_at: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -59,6 +72,8 @@ pub(super) struct Destination {
     shared: Arc<Mutex<Shared>>,
     choices: Choices,
     user: User,
+    /// The user's retention, if it's a member.
+    retention: Option<Retention>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +86,8 @@ enum User {
 
 impl Destination {
     pub(super) fn new(choices: &Choices) -> Self {
-        Self { shared: Arc::default(), choices: choices.clone(), user: User::Check(None) }
+        let (choices, user) = (choices.clone(), User::Check(None));
+        Self { shared: Arc::default(), choices, user, retention: None }
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
@@ -82,12 +98,32 @@ impl Destination {
         Archive::new(Arc::new(Self { user, ..self.clone() }), Recipients::default())
     }
 
-    pub(super) fn archive(&self, key: u64) -> Archive {
-        self.archive_for(User::Member(key))
+    pub(super) fn archive(&self, key: u64, retention: Retention) -> Archive {
+        Self { retention: Some(retention), ..self.clone() }.archive_for(User::Member(key))
     }
 
     pub(super) fn history(&self, name: &str, key: Option<u64>) -> History {
         self.archive_for(User::Check(key)).history(name)
+    }
+
+    pub(super) fn set_time(&self, now: u64) {
+        self.lock().now = now;
+    }
+
+    pub(super) fn promises(&self) -> Vec<Promise> {
+        self.lock().promises.clone()
+    }
+
+    pub(super) fn has_file(&self, path: &str) -> bool {
+        self.lock().files.contains_key(path)
+    }
+
+    fn record_promise(&self, path: &str) -> Option<()> {
+        let (series, name) = path.split_once("/full/").or_else(|| path.split_once("/seal/f"))?;
+        let (index, retention) = (name[..20].parse().ok()?, self.retention?);
+        let (path, series, made_at) = (path.to_owned(), series.to_owned(), self.lock().now);
+        self.lock().promises.push(Promise { path, series, index, retention, made_at });
+        Some(())
     }
 
     pub(super) fn fall_sick(&self, sickness: Sickness) {
@@ -104,6 +140,11 @@ impl Destination {
 
     pub(super) fn puts(&self) -> usize {
         self.lock().puts.len()
+    }
+
+    /// The paths of the uploads from this number on.
+    pub(super) fn puts_from(&self, number: usize) -> Vec<String> {
+        self.lock().puts[number..].to_vec()
     }
 
     /// The last entries of all full backups that a history has ever had, newest first.
@@ -171,6 +212,7 @@ impl Store for Destination {
             self.lock().pruned_by = Some(key);
         }
         self.lock().puts.push(path.to_owned());
+        self.record_promise(path);
         self.call(Sickness::Full).map(drop)
     }
 
