@@ -43,12 +43,13 @@ mod codec;
 pub mod discovery;
 mod duration;
 mod errors;
+pub mod web;
 
 pub use prost;
 pub use prost::bytes;
 pub use tonic;
 
-pub use crate::admin::{is_loopback_host, parse_node_id};
+pub use crate::admin::parse_node_id;
 pub use crate::channel::open_channel;
 pub use crate::duration::{DurationError, parse_duration};
 pub use crate::errors::EtcdError;
@@ -70,6 +71,21 @@ pub const CATCH_UP_HEADER: &str = "raftd-catch-up";
 /// A member with a warning still serves its clients, so warnings aren't reported in the response's
 /// `errors` field.
 pub const WARNING_HEADER: &str = "raftd-warning-bin";
+
+/// The gRPC metadata key that asks `Maintenance/Status` for the health of the whole cluster. Set
+/// its value to `true`. The response then has [`TOLERATED_HEADER`], [`SUMMARY_HEADER`], and
+/// [`CONDITION_HEADER`]. etcd and versions before 0.5 ignore it.
+pub const HEALTH_HEADER: &str = "raftd-health";
+
+/// The gRPC metadata key for the number of additional voters that can fail.
+pub const TOLERATED_HEADER: &str = "raftd-failures-tolerated";
+
+/// The binary gRPC metadata key for a one-line summary of the cluster's health.
+pub const SUMMARY_HEADER: &str = "raftd-summary-bin";
+
+/// The binary gRPC metadata key for the conditions that need an operator's attention. There is one
+/// value for each condition, with its cause and its remedy.
+pub const CONDITION_HEADER: &str = "raftd-condition-bin";
 
 /// The gRPC metadata key for the `raftd` version, sent with the `Maintenance/Status` response. The
 /// response's `version` field holds the etcd API version instead.

@@ -43,9 +43,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use http::HeaderMap;
-use http::header::HOST;
-use http::uri::Authority;
+use raft_api::web::Policy;
 use raft_runtime::{Healing, SnapshotCompression, SyncMode};
 
 use self::go_flags::{Flag, Parsed};
@@ -64,7 +62,7 @@ pub use self::logs::{LogFormat, LogLevel, LogOutput, LogRotation};
 pub use self::memory::ValueMemory;
 pub(crate) use self::memory::ValuePlacement;
 pub use self::retention::Retention;
-pub use self::tls::Ports;
+pub use self::tls::{MemberClient, PlaintextReach, Ports};
 pub use self::url::{Scheme, Url};
 pub use self::validate::DataChecks;
 
@@ -162,11 +160,9 @@ pub struct Config {
     pub max_txn_ops: usize,
     /// Limits and options for client connections.
     pub clients: ClientConfig,
-    /// The origins whose web pages may read responses. An empty list, the default, allows any
-    /// origin.
+    /// The origins whose web pages may send requests, or `*` for all. Empty by default.
     pub cors: Vec<String>,
-    /// The hosts to accept in the `Host` header of plaintext HTTP/1.1 requests. An empty list, the
-    /// default, accepts any host.
+    /// More host names to accept in plaintext HTTP/1.1 requests, or `*` for all. Empty by default.
     pub host_whitelist: Vec<String>,
     /// Whether to record gRPC latency histograms. Off by default.
     pub has_extensive_metrics: bool,
@@ -351,6 +347,7 @@ impl Config {
                  should use"
             ));
         }
+        backups::keep_empty_recipients(&mut parsed, &sources);
         report_unsupported(&rows, &mut parsed, &mut warnings);
         warnings.extend(near_misses::warnings(&rows, &parsed, &sources));
         (parsed, sources, warnings)
@@ -373,12 +370,11 @@ impl Config {
         usize::try_from(self.max_request_bytes.saturating_add(512 << 10)).unwrap_or(usize::MAX)
     }
 
-    /// Whether the `Host` header of a plaintext request is allowed. The header distinguishes a
-    /// client from a web page that got here by DNS rebinding (CVE-2018-5702).
-    pub(crate) fn allows_host(&self, headers: &HeaderMap) -> bool {
-        let host = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-        let name = host.as_ref().map_or("", Authority::host).trim_matches(['[', ']']);
-        self.host_whitelist.is_empty() || self.host_whitelist.iter().any(|allowed| allowed == name)
+    /// Returns the websites and host names that the client ports accept.
+    pub(crate) fn web_policy(&self) -> Policy {
+        let own = self.advertise_client_urls.iter().chain(&self.initial_advertise_peer_urls);
+        let advertised = own.map(|url| url.host().to_owned()).collect();
+        Policy { origins: self.cors.clone(), advertised, hosts: self.host_whitelist.clone() }
     }
 
     /// Returns the URL scheme that members use to connect to each other.

@@ -4,6 +4,7 @@
 //! sends each request to `grpc`, the JSON `gateway`, the `console`, or the `probes`.
 
 pub(crate) mod accept;
+mod browsers;
 pub(crate) mod connection_info;
 pub mod connection_limiter;
 pub mod console;

@@ -2,8 +2,8 @@
 //!
 //! A port that requires a client certificate is awkward to open in a browser. This command forwards
 //! the browser's requests with the credentials that `raftctl` already has. It forwards nothing but
-//! the console's paths, none of which changes the cluster. It checks the `Host` header, so that a
-//! web site can't read the console by making its own name resolve to this machine.
+//! the console's paths, none of which changes the cluster. Like the port itself, it refuses
+//! requests from other websites.
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
@@ -21,7 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use raft_api::bytes::Bytes;
-use raft_api::is_loopback_host;
+use raft_api::web::{Policy, Port};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
@@ -118,7 +118,7 @@ impl Forwarder<'_> {
 
     async fn respond(&self, request: Parts) -> Response<Bytes> {
         if let Some((code, reason)) = refusal(&request) {
-            return error_response(code, reason);
+            return error_response(code, &reason);
         }
         let unavailable = |reason: &str| error_response(StatusCode::BAD_GATEWAY, reason);
         let connection = match self.connect().await {
@@ -158,19 +158,18 @@ impl Forwarder<'_> {
 }
 
 /// Returns the reason why a request isn't forwarded, if it isn't.
-fn refusal(request: &Parts) -> Option<(StatusCode, &'static str)> {
-    let host = request.headers.get(HOST).and_then(|host| host.to_str().ok());
-    if !host.is_some_and(is_loopback_host) {
-        let reason = "the Host header must be localhost or a loopback address";
-        return Some((StatusCode::FORBIDDEN, reason));
+fn refusal(request: &Parts) -> Option<(StatusCode, String)> {
+    if let Err(refusal) = Policy::default().check(request, Port::Loopback) {
+        return Some((StatusCode::FORBIDDEN, refusal.to_string()));
     }
     let path = request.uri.path();
     let file = path.strip_prefix("/console/");
     if path != "/console" && file.is_none_or(|file| file.contains(['/', '%'])) {
-        return Some((StatusCode::NOT_FOUND, "the console is at /console"));
+        return Some((StatusCode::NOT_FOUND, "the console is at /console".to_owned()));
     }
     let allowed = if file == Some("token") { Method::POST } else { Method::GET };
-    (request.method != allowed).then_some((StatusCode::METHOD_NOT_ALLOWED, "method not allowed"))
+    (request.method != allowed)
+        .then(|| (StatusCode::METHOD_NOT_ALLOWED, "method not allowed".to_owned()))
 }
 
 /// Copies what the console needs from a request, including the credentials from its sign-in form.
@@ -200,7 +199,7 @@ mod tests {
     #[test]
     fn only_the_console_is_forwarded_and_only_for_this_machine() {
         let code = |method: &str, path: &str, host: &str| {
-            let request = Request::builder().method(method).uri(path).header(HOST, host);
+            let request = Request::builder().method(method).uri(path).header("host", host);
             refusal(&request.body(()).unwrap().into_parts().0).map(|(code, _)| code.as_u16())
         };
         assert_eq!(code("GET", "/console", "127.0.0.1:9"), None);
@@ -210,5 +209,9 @@ mod tests {
         assert_eq!(code("POST", "/v3/kv/put", "localhost:9"), Some(404));
         assert_eq!(code("GET", "/console/../metrics", "localhost:9"), Some(404));
         assert_eq!(code("POST", "/console/state", "localhost:9"), Some(405));
+
+        let foreign = Request::post("/console/token").header("host", "localhost:9");
+        let foreign = foreign.header("origin", "http://localhost:8").body(()).unwrap();
+        assert_eq!(refusal(&foreign.into_parts().0).unwrap().0, StatusCode::FORBIDDEN);
     }
 }

@@ -53,11 +53,16 @@ impl Api {
 
     /// The busiest prefixes and clients of this member.
     pub(crate) async fn top_for(&self, caller: Option<&Caller>) -> Result<TopResponse, Status> {
-        static TURN: Mutex<()> = Mutex::const_new(());
-        let metrics = Arc::clone(&self.0.metrics);
-        let top = in_turn(&TURN, move |_| metrics.requests.top(clock::now())).await?;
+        let top = self.busiest().await?;
         self.0.users.must_still_have(Access::Root, caller)?;
         Ok(TopResponse { header: self.0.header(0), ..top })
+    }
+
+    /// Like [`top_for`](Self::top_for), but it checks no permission.
+    pub(crate) async fn busiest(&self) -> Result<TopResponse, EtcdError> {
+        static TURN: Mutex<()> = Mutex::const_new(());
+        let metrics = Arc::clone(&self.0.metrics);
+        in_turn(&TURN, move |_| metrics.requests.top(clock::now())).await
     }
 }
 

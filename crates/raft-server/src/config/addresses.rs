@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::Url;
 use super::first_start::Members;
 use super::go_flags::Parsed;
 use super::tls::{self, Ports};
-use super::{Scheme, Url};
 
 /// The URLs of a member, each list sorted as etcd sorts it.
 pub(super) struct Addresses {
@@ -136,11 +136,8 @@ fn urls(
 
 /// Reads the TLS settings of the ports at these addresses.
 pub(super) fn ports(parsed: &mut Parsed, data_dir: &Path, addresses: &Addresses) -> Ports {
-    // As with etcd, metrics ports use the certificate of the client ports. A `unix://` socket needs
-    // none.
-    let clients = addresses.listen_client.iter().chain(&addresses.listen_metrics);
-    let clients = clients.filter(|url| url.scheme() != Scheme::Unix).cloned();
-    tls::read(parsed, data_dir, &clients.collect::<Vec<_>>(), &addresses.listen_peer)
+    let Addresses { listen_client, listen_metrics, listen_peer, .. } = addresses;
+    tls::read(parsed, data_dir, listen_client, listen_metrics, listen_peer)
 }
 
 pub(super) const CLIENT_URL: &str = "http://localhost:2379";

@@ -112,7 +112,6 @@ fn without_effect(config: &Config, parsed: &Parsed) -> Vec<String> {
 fn backups(backups: &BackupConfig, config: &Config, parsed: &Parsed) -> Vec<String> {
     let BackupConfig { interval, log_interval, retention, location, .. } = backups;
     let (age, mut found) = (format_duration(retention.age), Vec::new());
-    let reach = interval.saturating_mul(u32::try_from(retention.count).unwrap_or(u32::MAX));
     if !retention.age.is_zero() && retention.age < *interval {
         found.push(format!(
             "--backup-retention-age={age} is shorter than --backup-interval, so backups expire \
@@ -120,16 +119,6 @@ fn backups(backups: &BackupConfig, config: &Config, parsed: &Parsed) -> Vec<Stri
         ));
     }
     let is_given = |name| parsed.text(name).is_some();
-    if is_given("backup-retention-age")
-        && !is_given("backup-retention-count")
-        && reach < retention.age
-    {
-        found.push(format!(
-            "backups are kept for only {}, not --backup-retention-age={age}, because of the \
-             default --backup-retention-count; raise the count, or set it to 0 for no limit",
-            format_duration(reach)
-        ));
-    }
     if is_given("backup-log-interval") && log_interval > interval {
         let text = "--backup-log-interval is longer than --backup-interval; check their units";
         found.push(text.to_owned());

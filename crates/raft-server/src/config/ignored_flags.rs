@@ -21,7 +21,6 @@ pub(super) const INEFFECTIVE: &[(&str, Kind, &str, &str)] = &[
     ),
     ("compaction-batch-limit", Value, "1000", COMPACTION),
     ("compaction-sleep-interval", Time, "10ms", COMPACTION),
-    ("peer-skip-client-san-verification", Switch, "true", SAN),
     (
         "downgrade-check-time",
         Time,
@@ -103,8 +102,6 @@ pub(super) const INEFFECTIVE: &[(&str, Kind, &str, &str)] = &[
 
 const MEMORY: &str = "raftd keeps keys in memory and has no bbolt database";
 const COMPACTION: &str = "raftd compacts in one quick step, not in batches";
-const SAN: &str = "a peer's source address is never compared with its certificate; restrict \
-                   peers with --peer-cert-allowed-cn";
 const FILES: &str =
     "raftd automatically deletes old log and snapshot files once they aren't needed";
 const QUORUM: &str = "a new member doesn't count toward quorum until it has caught up";

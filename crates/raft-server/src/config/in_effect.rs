@@ -62,8 +62,6 @@ fn derived(name: &str, config: &Config) -> Option<String> {
         }
         "initial-cluster-token" => config.initial_cluster_token.clone(),
         "initial-cluster-state" => format!("{:?}", config.initial_cluster_state).to_lowercase(),
-        "cors" if config.cors.is_empty() => "*".to_owned(),
-        "host-whitelist" if config.host_whitelist.is_empty() => "*".to_owned(),
         "join-secret" if config.join_secret.is_none() => String::new(),
         "max-voters" => limit(config.healing.as_ref()?.voters_max),
         "backup-retention-age" if kept?.age.is_zero() => NO_LIMIT.to_owned(),

@@ -60,7 +60,6 @@ fn if_empty(name: &str, parsed: &Parsed) -> Option<&'static str> {
         "join-secret" => "new members don't need a secret to join",
         "audit-prefixes" => "no writes are audited",
         "backup-url" => "no backups are taken",
-        "backup-recipients" if has("backup-url") => "backups are not encrypted",
         "trusted-ca-file" if has("cert-file") => "clients don't need a certificate",
         "client-cert-allowed-cn" | "client-cert-allowed-hostname" | "client-crl-file"
             if has("cert-file") =>
@@ -96,7 +95,8 @@ fn doubt(row: &Row, written: &str, value: &str) -> Option<String> {
         Shape::Location => location(value).map(str::to_owned),
         Shape::List(_) if words(value).next().is_none() => Some("is an empty list".to_owned()),
         Shape::List(kind) => {
-            let takes_star = row.default == "*" || kind == Item::Prefix;
+            let takes_star =
+                matches!(row.flag.name, "cors" | "host-whitelist") || kind == Item::Prefix;
             let items = words(value).filter(|word| !(takes_star && *word == "*"));
             // A member that has no name yet is listed as `=url`.
             let mut items = items

@@ -288,6 +288,7 @@ fn what_would_lead_elsewhere_is_refused() {
         "--force-new-cluster=f",
         "--discovery=",
         "--host-whitelist=*",
+        "--cors=*",
     ] {
         assert!(good(&[argument]).warnings.is_empty(), "{argument} asks for nothing");
     }
@@ -568,7 +569,7 @@ fn values_mean_what_they_mean_in_etcd() {
     assert_eq!((config.clients.streams_max, config.clients.keepalive_interval), (None, None));
     assert_eq!(config.clients.progress_interval, Duration::from_mins(90));
     assert_eq!(config.cors, ["https://a.example.org"]);
-    assert!(config.has_extensive_metrics && good(&["--cors=*"]).cors.is_empty());
+    assert!(config.has_extensive_metrics && good(&["--cors=*"]).cors == ["*"]);
     assert_eq!(texts(&config.listen_peer_urls), ["http://localhost:2380"]);
 }
 
@@ -619,17 +620,12 @@ fn ports_for_clients_and_metrics_may_be_sockets() {
     assert_eq!(config.log_outputs, [LogOutput::Stderr, LogOutput::File("raftd.log".into())]);
 }
 
-/// As with etcd, a list of hosts is about names, not ports.
 #[test]
-fn listed_hosts_alone_may_be_named() {
-    let allows = |flags: &[&str], host: &'static str| {
-        let host = http::HeaderValue::from_static(host);
-        good(flags).allows_host(&HeaderMap::from_iter([(HOST, host)]))
-    };
-    assert!(allows(&[], "evil.example") && allows(&["--host-whitelist=*"], "evil.example"));
-    let flags = ["--host-whitelist=localhost,::1"];
-    assert!(allows(&flags, "localhost:2379") && allows(&flags, "[::1]:2379"));
-    assert!(!allows(&flags, "evil.example:2379") && !allows(&flags, ""));
+fn no_other_website_is_allowed_by_default() {
+    assert!(good(&[]).web_policy().origins.is_empty());
+    let policy = good(&["--cors=", "--host-whitelist=db.example"]).web_policy();
+    assert!(policy.origins.is_empty() && policy.hosts == ["db.example"]);
+    assert!(policy.advertised.contains(&"localhost".to_owned()));
 }
 
 /// The help lists every flag that works with its default, and admits the rest.

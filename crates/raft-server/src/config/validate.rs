@@ -206,11 +206,8 @@ fn audit_prefixes(parsed: &mut Parsed, level: LogLevel) -> Vec<String> {
     prefixes
 }
 
-/// Reads an allow list. An empty result allows everything, which etcd also writes as `*`.
 fn allowed(parsed: &Parsed, name: &str) -> Vec<String> {
-    let words: Vec<String> =
-        words(parsed.text(name).unwrap_or_default()).map(str::to_owned).collect();
-    if words.iter().any(|word| word == "*") { Vec::new() } else { words }
+    words(parsed.text(name).unwrap_or_default()).map(str::to_owned).collect()
 }
 
 fn has_extensive_metrics(parsed: &mut Parsed) -> bool {

@@ -12,13 +12,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode};
-use http_body_util::Full;
+use http::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use raft_api::tonic::body::Body;
+use raft_api::web::Port;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -104,8 +103,9 @@ pub(crate) async fn accept(
             Ok((stream, from)) => match clients.limiter.take(from.ip()) {
                 Ok(permit) => {
                     let (thread, load) = clients.threads.least_loaded();
-                    let serving =
-                        clients.clone().serve(stream, from, permit, port.clone(), stopped.clone());
+                    let reached = port.classify(listener.classify(&stream));
+                    let accepted = Accepted { stream, from, reached, permit };
+                    let serving = clients.clone().serve(accepted, port.clone(), stopped.clone());
                     connections.spawn_on(
                         async move {
                             serving.await;
@@ -134,15 +134,6 @@ pub(crate) async fn accept(
     }
 }
 
-/// The answer to a request in plaintext for a host that is not listed.
-fn misdirected() -> Response<Body> {
-    let text = "the requested host is not in the member's --host-whitelist; use a listed host \
-                name, or connect with https\n";
-    let mut answer = Response::new(Body::new(Full::from(text)));
-    *answer.status_mut() = StatusCode::MISDIRECTED_REQUEST;
-    answer
-}
-
 /// Idle time after which TCP keepalive probes the client's machine.
 const ALIVE_TIME: Duration = Duration::from_mins(1);
 /// Time between two such probes.
@@ -156,13 +147,19 @@ const HEADERS_TIME_MAX: Duration = Duration::from_secs(30);
 /// After GOAWAY on an unused connection, wait this long for a request that was already sent.
 const GOAWAY_GRACE_TIME: Duration = Duration::from_secs(10);
 
+/// A new connection that is within the limits.
+struct Accepted {
+    stream: std::net::TcpStream,
+    from: SocketAddr,
+    reached: Port,
+    permit: ConnectionPermit,
+}
+
 impl ClientListener {
     /// Serves one connection until it ends or has to be closed.
     async fn serve(
         self,
-        stream: std::net::TcpStream,
-        from: SocketAddr,
-        permit: ConnectionPermit,
+        Accepted { stream, from, reached, permit }: Accepted,
         port: ClientPort,
         mut stopped: watch::Receiver<bool>,
     ) {
@@ -191,7 +188,7 @@ impl ClientListener {
         };
         let Some((stream, name, speaks_http2)) = greeted else { return };
         let budget = self.memory.open(permit.address_bytes());
-        let client = Client { from, name, permit, budget, scope: port.scope() };
+        let client = Client { from, name, permit, budget, scope: port.scope(), port: reached };
         if speaks_http2 {
             let router = Arc::clone(&self.router);
             let connection = Http2::new(stream, client.clone(), router, self.config);
@@ -200,15 +197,7 @@ impl ClientListener {
         let (router, client) = (&self.router, &client);
         let service = service_fn(|request: Request<Incoming>| {
             client.permit.mark_active();
-            let is_allowed =
-                port.trusts_hosts() || router.member.config.allows_host(request.headers());
-            async move {
-                Ok::<_, Infallible>(if is_allowed {
-                    router.answer_http1(request, client).await
-                } else {
-                    misdirected()
-                })
-            }
+            async move { Ok::<_, Infallible>(router.answer_http1(request, client).await) }
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())

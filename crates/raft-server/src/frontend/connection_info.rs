@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::Extensions;
+use raft_api::web::Port;
 
 use crate::api::memory_budget::ConnectionBudget;
 use crate::config::ids::ClientName;
@@ -21,6 +22,8 @@ pub(crate) struct Client {
     /// The memory that its requests hold.
     pub(crate) budget: Arc<ConnectionBudget>,
     pub(crate) scope: Scope,
+    /// How it reached this member.
+    pub(crate) port: Port,
 }
 
 impl Client {

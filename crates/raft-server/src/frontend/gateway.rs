@@ -12,7 +12,6 @@
 //!   until its answer.
 
 mod answers;
-pub(crate) mod cors;
 mod counted_socket;
 mod open_body;
 mod translator;
@@ -23,11 +22,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
-use http::header::{
-    ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, ORIGIN,
-};
+use http::header::{ALLOW, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor};
@@ -41,6 +38,7 @@ use self::answers::{Answers, Piece};
 use crate::api::encoding::framing::{framed, message_len, too_long};
 use crate::api::grpc_timeout;
 use crate::api::memory_budget::Reservation;
+use crate::config::ids::ClientName;
 use crate::frontend::connection_info::Client;
 use crate::frontend::grpc::{IncomingBody, Services};
 use crate::member::HAS_LEADER;
@@ -104,8 +102,7 @@ pub(crate) async fn answer(
         Ok(messages) => messages,
         Err(status) => return refuse(&status),
     };
-    let mut request = call(&path, &parts.headers);
-    identify(&mut request, &parts.headers, client);
+    let mut request = call(&path, parts);
     request.extensions_mut().insert(Arc::clone(&reservation));
     let needs_leader = request.headers().get(HAS_LEADER).is_some_and(|value| value == "true");
     if needs_leader
@@ -164,12 +161,13 @@ async fn begin(
     as_json(StatusCode::OK, Body::new(StreamBody::new(frames.fuse())))
 }
 
-/// A call of a method, with the metadata that its client gave in headers.
-fn call(path: &str, headers: &HeaderMap) -> Request<Body> {
+/// A call of a method, with the metadata that its client gave in headers, and with the name in its
+/// certificate.
+fn call(path: &str, from: &Parts) -> Request<Body> {
     let mut request = Request::new(Body::empty());
     *request.method_mut() = Method::POST;
     *request.uri_mut() = path.parse().expect("the path of a method is one");
-    let metadata = headers.iter().filter_map(|(name, value)| {
+    let metadata = from.headers.iter().filter_map(|(name, value)| {
         let name = name.as_str();
         let given = name.strip_prefix("grpc-metadata-").filter(|name| !is_reserved(name));
         let is_passed_on = name == AUTHORIZATION || name == "grpc-timeout";
@@ -179,15 +177,10 @@ fn call(path: &str, headers: &HeaderMap) -> Request<Body> {
     request.headers_mut().extend(metadata);
     let grpc = HeaderValue::from_static("application/grpc");
     request.headers_mut().insert(CONTENT_TYPE, grpc);
-    request
-}
-
-/// Lets the certificate of the client name the user, unless a web page makes the call: a browser
-/// presents its certificate in the calls of every site.
-fn identify(request: &mut Request<Body>, headers: &HeaderMap, client: &Client) {
-    if !headers.contains_key(ORIGIN) {
-        client.extend(request.extensions_mut());
+    if let Some(name) = from.extensions.get::<ClientName>() {
+        request.extensions_mut().insert(name.clone());
     }
+    request
 }
 
 /// Whether a header belongs to gRPC and is no metadata.
@@ -392,11 +385,11 @@ mod tests {
     /// Metadata comes with a prefix, and does not replace what gRPC itself says in headers.
     #[test]
     fn headers_with_a_prefix_are_metadata() {
-        let mut headers = HeaderMap::new();
+        let (mut parts, ()) = Request::new(()).into_parts();
         for name in ["grpc-metadata-token", "authorization", "grpc-metadata-content-type", "x"] {
-            headers.insert(name, HeaderValue::from_static("given"));
+            parts.headers.insert(name, HeaderValue::from_static("given"));
         }
-        let request = call("/etcdserverpb.KV/Range", &headers);
+        let request = call("/etcdserverpb.KV/Range", &parts);
         let value = |name: &str| request.headers().get(name).map(HeaderValue::as_bytes);
         assert_eq!([value("token"), value("authorization")], [Some(&b"given"[..]); 2]);
         assert_eq!(value("content-type"), Some(&b"application/grpc"[..]));

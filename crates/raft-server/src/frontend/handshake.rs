@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_api::web::Port;
 use raft_runtime::{Keyring, Socket, TlsError};
 use tokio::net::TcpStream;
 
@@ -49,10 +50,16 @@ impl ClientPort {
         self.scope
     }
 
-    /// Returns whether this port skips the `Host` header check. As in etcd, the check is skipped on
-    /// TLS ports, which DNS rebinding can't reach, and on ports that serve only metrics and probes.
-    pub fn trusts_hosts(&self) -> bool {
-        self.keyring.is_some() || self.scope == Scope::Probes
+    /// Classifies a connection that would be a `plaintext` one without this port's settings.
+    pub fn classify(&self, plaintext: Port) -> Port {
+        if self.keyring.is_some() {
+            Port::Tls
+        } else if plaintext == Port::Network && self.scope == Scope::Probes {
+            // As in etcd, `--host-whitelist` doesn't restrict remote scrapers and probes.
+            Port::AnyName
+        } else {
+            plaintext
+        }
     }
 
     /// Sets up a connection. If that fails, logs the reason and returns `None`.

@@ -8,6 +8,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use raft_api::web::Port;
 use tokio::net::{TcpListener, UnixListener, lookup_host};
 
 use crate::config::Url;
@@ -50,6 +51,15 @@ impl Listener {
                 let stream = TcpStream::from(OwnedFd::from(stream.into_std()?));
                 Ok((stream, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))))
             }
+        }
+    }
+
+    /// Returns how one of its connections reached this machine.
+    pub(crate) fn classify(&self, stream: &TcpStream) -> Port {
+        let Self::Tcp(listener) = self else { return Port::AnyName };
+        match (listener.local_addr(), stream.local_addr()) {
+            (Ok(listener), Ok(local)) => Port::plaintext(listener.ip(), local.ip()),
+            _ => Port::Loopback,
         }
     }
 }

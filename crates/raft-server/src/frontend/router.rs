@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
-use http::header::CONTENT_LENGTH;
+use http::header::{CONTENT_LENGTH, HOST};
 use http::request::Parts;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, Version};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use raft_api::EtcdError;
 use raft_api::tonic::Status;
 use raft_api::tonic::body::Body;
+use raft_api::web::{self, Policy};
 use raft_http2::Head;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -27,12 +28,12 @@ use crate::api::memory_budget::Reservation;
 use crate::auth::audit::CLIENT;
 use crate::frontend::connection_info::Client;
 use crate::frontend::console::Console;
-use crate::frontend::gateway::{self, cors};
 use crate::frontend::grpc::{
     IncomingBody, IncomingRequest, PendingReply, Services, malformed, request,
 };
 use crate::frontend::probes::{Operations, is_health_check, not_found, overloaded};
 use crate::frontend::refused_calls::{Call, RefusedCalls, is_no_leader};
+use crate::frontend::{browsers, gateway};
 use crate::member::{HAS_LEADER, Member};
 use crate::telemetry::rejected_clients::{Refusal, Refusals};
 
@@ -43,6 +44,7 @@ pub(crate) struct Router {
     services: Arc<Services>,
     operations: Operations<Api>,
     console: Console,
+    websites: Policy,
     refusals: Arc<Refusals>,
     refused_calls: RefusedCalls,
     /// Admits health checks at the memory limit, or a supervisor would restart a busy member.
@@ -64,6 +66,7 @@ impl Router {
             services: Arc::new(Services::new(&member)),
             operations: Operations::new(api, metrics, timeout),
             console: Console::new(Arc::clone(&member)),
+            websites: member.config.web_policy(),
             refusals,
             refused_calls: RefusedCalls::default(),
             spare_checks: Semaphore::new(SPARE_CHECKS_MAX),
@@ -80,6 +83,14 @@ impl Router {
     pub(crate) fn refuse_busy(&self, client: &Client) -> Status {
         self.refuse(Refusal::Busy, client);
         EtcdError::TooManyRequests.into()
+    }
+
+    /// Refuses a request that a page of another site may have sent.
+    fn admit(&self, request: &mut Parts, client: &Client) -> Result<(), web::Refusal> {
+        browsers::admit(&self.websites, request, client.port).inspect_err(|refusal| {
+            let error = browsers::explain(refusal);
+            self.refusals.record(Refusal::Website, Some(client.from), &error.message());
+        })
     }
 
     /// Whether the answer depends on the whole body.
@@ -107,6 +118,16 @@ impl Router {
         }
         if !is_grpc(incoming.head.field("content-type")) {
             return self.answer_http2(incoming, client);
+        }
+        // A browser names the origin of every POST, so other calls are spared the check.
+        if incoming.head.field("origin").is_some() {
+            let Some(mut request) = parts_of(&incoming.head, client) else {
+                return malformed(None);
+            };
+            if let Err(refusal) = self.admit(&mut request, client) {
+                let error = browsers::explain(&refusal);
+                return Box::pin(async { Reply::Http(error.into_http()) });
+            }
         }
         if self.member.log.is_isolated()
             && let Some(call) = Call::identify(Instant::now(), client.from, &incoming)
@@ -168,19 +189,22 @@ impl Router {
     /// Answers a request over HTTP/2 that is not gRPC.
     fn answer_http2(self: &Arc<Self>, incoming: IncomingRequest, client: &Client) -> PendingReply {
         let IncomingRequest { head, body, refusal, reservation } = incoming;
-        let Some(request) = request(&head, Body::empty(), client) else {
+        let Some(mut request) = parts_of(&head, client) else {
             return malformed(None);
         };
         let (router, client) = (Arc::clone(self), client.clone());
         Box::pin(async move {
-            let (request, _) = request.into_parts();
+            let admitted = router.admit(&mut request, &client);
             let call = async |reservation| match refusal {
                 Some(status) => gateway::refuse(&status),
                 None => {
                     gateway::answer(&router.services, &request, body, reservation, &client).await
                 }
             };
-            let answer = router.answer_plain(&request, &client, reservation, call).await;
+            let answer = match admitted {
+                Ok(()) => router.answer_plain(&request, &client, reservation, call).await,
+                Err(refusal) => browsers::refuse(&refusal),
+            };
             let is_head = request.method == Method::HEAD;
             Reply::Http(answer.map(|body| if is_head { Body::empty() } else { body }))
         })
@@ -197,6 +221,9 @@ impl Router {
         }
         let (mut request, body) = request.into_parts();
         client.extend(&mut request.extensions);
+        if let Err(refusal) = self.admit(&mut request, client) {
+            return browsers::refuse(&refusal);
+        }
         let reservation = client.budget.begin();
         if reservation.is_refused()
             && request.method != Method::OPTIONS
@@ -229,7 +256,7 @@ impl Router {
             parts.headers.insert(CONTENT_LENGTH, body.len().into());
             Response::from_parts(parts, Body::new(Full::from(reservation.offer(body))))
         };
-        cors::allow(&self.member.config.cors, path, &request.headers, answer.headers_mut());
+        browsers::share(&self.websites, request, answer.headers_mut());
         answer
     }
 
@@ -285,7 +312,7 @@ impl Router {
             return overloaded();
         }
         if request.uri.path() == "/metrics" {
-            self.member.refresh_metrics();
+            self.member.refresh_metrics().await;
             let (metrics, memory) = (&self.member.metrics, client.budget.memory());
             metrics.client_request_bytes.set_count(memory.used());
             metrics.client_request_bytes_max.set_count(memory.max());
@@ -299,6 +326,16 @@ impl Router {
         let len = answer.body().size_hint().lower();
         if reservation.grow(len).is_ok() { answer } else { overloaded() }
     }
+}
+
+/// Converts the head of an HTTP/2 request. Returns `None` if it's malformed.
+fn parts_of(head: &Head, client: &Client) -> Option<Parts> {
+    let (mut parts, _) = request(head, Body::empty(), client)?.into_parts();
+    parts.version = Version::HTTP_2;
+    if !head.authority().is_empty() {
+        parts.headers.insert(HOST, head.authority().parse().ok()?);
+    }
+    Some(parts)
 }
 
 /// Reads a whole body. The error has a status for a broken or oversized request, and `None` at the

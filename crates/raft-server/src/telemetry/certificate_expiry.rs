@@ -29,7 +29,7 @@ mod tests {
             clients: Some(tls.clone()),
             client_cert_auth: true,
             peers: Protection::Tls(tls.clone()),
-            others: tls,
+            others: (&tls).into(),
             self_signed: Vec::new(),
             cipher_suites: Vec::new(),
         };

@@ -34,11 +34,13 @@ pub enum Refusal {
     Busy,
     /// A request did not arrive in time.
     Late,
+    /// A page of another website may have sent the request.
+    Website,
 }
 
 impl Refusal {
     /// All reasons.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Full,
         Self::Address,
         Self::Crowded,
@@ -48,6 +50,7 @@ impl Refusal {
         Self::Unused,
         Self::Busy,
         Self::Late,
+        Self::Website,
     ];
 
     /// Returns the label value for this reason in the metrics.
@@ -62,6 +65,7 @@ impl Refusal {
             Self::Unused => "unused",
             Self::Busy => "busy",
             Self::Late => "late",
+            Self::Website => "website",
         }
     }
 
@@ -84,6 +88,7 @@ impl Display for Refusal {
             Self::Unused => "timed out waiting for the connection's first request",
             Self::Busy => "memory limit for in-flight requests reached",
             Self::Late => "timed out waiting for the rest of the request",
+            Self::Website => "the request's origin or host name is not allowed",
         })
     }
 }

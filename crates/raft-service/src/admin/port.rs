@@ -11,14 +11,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{HOST, HeaderValue};
-use http::{Request, Response, Version};
+use http::header::HeaderValue;
+use http::request::Parts;
+use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use raft_api::tonic::body::Body;
-use raft_api::{SERVICE_HEADER, is_loopback_host};
+use raft_api::{SERVICE_HEADER, web};
 use raft_net::link::{Guard, Port};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -98,7 +99,9 @@ impl Connection {
         };
         let (caller, permitted) = (Caller { name, address }, Notify::new());
         let service = service_fn(|request: Request<Incoming>| {
-            let verdict = self.permission.check(&caller, &request);
+            let (head, body) = request.into_parts();
+            let verdict = self.permission.check(&caller, &head);
+            let request = Request::from_parts(head, body);
             match &verdict {
                 Ok(()) => permitted.notify_one(),
                 Err(reason) => {
@@ -157,23 +160,21 @@ fn http_settings() -> Builder<TokioExecutor> {
 
 impl Permission {
     /// Returns the reason why a request is denied, if it is.
-    fn check<B>(&self, caller: &Caller, request: &Request<B>) -> Result<(), String> {
+    fn check(&self, caller: &Caller, request: &Parts) -> Result<(), String> {
+        let check_website = |port| {
+            let sender = web::Policy::default().check(request, port);
+            sender.map(drop).map_err(|refusal| refusal.to_string())
+        };
         match (self, &caller.name) {
-            (Self::Named { names, .. }, Some(name)) if names.contains(name) => Ok(()),
+            (Self::Named { names, .. }, Some(name)) if names.contains(name) => {
+                check_website(web::Port::Tls)
+            }
             (Self::Named { .. }, name) => Err(format!(
                 "the certificate's name {:?} is not on this node's list of administrators; use an \
                  administrator's certificate",
                 name.as_deref().unwrap_or_default()
             )),
-            // Only a browser can be tricked into calling this port, and without TLS it uses HTTP/1.
-            (Self::ThisMachine, _) if request.version() == Version::HTTP_2 => Ok(()),
-            (Self::ThisMachine, _) => {
-                let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-                if host.is_some_and(is_loopback_host) {
-                    return Ok(());
-                }
-                Err("the Host header must be localhost or a loopback address".to_owned())
-            }
+            (Self::ThisMachine, _) => check_website(web::Port::Loopback),
         }
     }
 }

@@ -45,8 +45,6 @@ pub(super) fn deny(request: &Request<Incoming>, reason: &str) -> Response<Body> 
     json_response(StatusCode::FORBIDDEN, json!({ "error": reason }).to_string()).map(Body::new)
 }
 
-/// A web site can make an administrator's browser post a form here. To send gRPC's content type,
-/// the browser would first ask this port for permission (CORS), which the port never gives.
 fn is_grpc(request: &Request<Incoming>) -> bool {
     let content_type = request.headers().get(CONTENT_TYPE);
     request.version() == Version::HTTP_2

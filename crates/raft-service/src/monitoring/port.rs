@@ -9,15 +9,18 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use http::StatusCode;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use raft_api::web::{Policy, Port};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::Monitor;
+use crate::console::text_response;
 
 /// Far more than the scrapers and probes of one node need.
 const CONNECTIONS_MAX: usize = 32;
@@ -32,7 +35,8 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Monitor {
-    /// Serves `/metrics`, `/livez`, and `/readyz` on a port, until you drop the future.
+    /// Serves `/metrics`, `/livez`, and `/readyz` on a port, until you drop the future. The port
+    /// refuses requests from [other websites](raft_api::web).
     pub async fn serve(self, listener: TcpListener) {
         let mut connections = JoinSet::new();
         let mut oldest_first = VecDeque::<AbortHandle>::new();
@@ -54,14 +58,31 @@ impl Monitor {
                 // The descriptor is free only when the task has ended.
                 connections.join_next().await;
             }
-            oldest_first.push_back(connections.spawn(self.clone().serve_connection(stream)));
+            let port = match (listener.local_addr(), stream.local_addr()) {
+                (Ok(listener), Ok(local)) => Port::plaintext(listener.ip(), local.ip()),
+                _ => Port::Loopback,
+            };
+            oldest_first.push_back(connections.spawn(self.clone().serve_connection(stream, port)));
         }
     }
 
-    async fn serve_connection(self, stream: TcpStream) {
+    /// Accepts the host of this node's peer address, which may resolve to a loopback address here.
+    fn web_policy(&self) -> Policy {
+        let membership = self.raft.metrics().status().membership;
+        let own = membership.members().get(&self.raft.id());
+        let advertised = own.map(|own| String::from_utf8_lossy(&own.address).into_owned());
+        Policy { advertised: advertised.into_iter().collect(), ..Policy::default() }
+    }
+
+    async fn serve_connection(self, stream: TcpStream, port: Port) {
         let service = service_fn(move |request: http::Request<Incoming>| {
             let (monitor, (head, _body)) = (self.clone(), request.into_parts());
-            async move { Ok::<_, Infallible>(monitor.respond(&head.method, &head.uri).await) }
+            async move {
+                Ok::<_, Infallible>(match monitor.web_policy().check(&head, port) {
+                    Ok(_) => monitor.respond(&head.method, &head.uri).await,
+                    Err(refusal) => text_response(StatusCode::FORBIDDEN, &refusal.to_string()),
+                })
+            }
         });
         let connection = http1::Builder::new()
             .keep_alive(false)

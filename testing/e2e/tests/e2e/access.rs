@@ -6,12 +6,16 @@ use std::collections::BTreeSet;
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
 use raft_api::membership::{Readmit, ShowRequest, change::Kind};
-use raft_api::tonic::{Code, Status};
+use raft_api::tonic::transport::Endpoint;
+use raft_api::tonic::{Code, Request, Status};
 use raft_api::v3electionpb::LeaderRequest;
 use raft_server::auth::{ACCESS, Access, access_of};
+use raft_supervisor::exchange;
 use raft_tests::{Client, Cluster, Settings, TIMEOUT, Watching, eventually, http, http_with};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use crate::every_way_in::{Call, LEASE, call_everything, has_secret};
 use crate::kv::put;
@@ -259,25 +263,81 @@ async fn a_backup_under_way_ends_when_authentication_is_turned_on() {
     assert_eq!(ended.code(), Code::Unavailable);
 }
 
-/// Any page may call the API by default, as with etcd, but none may read the console; and a web
-/// socket obeys `--cors`, although a browser does not ask before it opens one.
-#[tokio::test(flavor = "multi_thread")]
-async fn pages_of_other_sites_get_neither_the_console_nor_a_web_socket() {
-    let mut cluster = Cluster::with_members(1).await;
-    let port = cluster.ports().client(0);
-    let other = ("origin", "http://other.example");
-    let state = http_with(port, ("GET", "/console/state"), &[other], "").await.unwrap();
-    assert_eq!((state.status, state.header("access-control-allow-origin")), (200, None));
+/// Sends a request with exactly these headers, and returns the response's status and body.
+async fn send(port: u16, what: (&str, &str), headers: &[(&str, &str)]) -> (u16, String) {
+    let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let headers = [&[("connection", "close")], headers].concat();
+    let response = exchange(stream, what, &headers, "").await.unwrap();
+    (response.status, response.body)
+}
 
-    cluster.kill(0).await;
-    cluster.set_flags(0, &["--cors=http://ui.example".to_owned()]);
-    cluster.restart(0).await;
-    for (origin, is_allowed) in [("http://ui.example", true), (other.1, false)] {
-        use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
+#[tokio::test(flavor = "multi_thread")]
+async fn other_websites_are_refused_on_every_route() {
+    let cluster = Cluster::with_members(1).await;
+    let (port, own) = (cluster.ports().client(0), ("host", "localhost:1"));
+    for what in [
+        ("POST", "/v3/kv/put"),
+        ("OPTIONS", "/v3/kv/put"),
+        ("GET", "/console/state"),
+        ("GET", "/metrics"),
+        ("GET", "/health"),
+        ("GET", "/version"),
+    ] {
+        for mark in [("origin", "http://localhost:2"), ("sec-fetch-site", "cross-site")] {
+            let (status, body) = send(port, what, &[own, mark]).await;
+            assert!(status == 403 && body.contains("--cors"), "{what:?} {mark:?}: {body}");
+        }
+        let (status, body) = send(port, what, &[("host", "other.example")]).await;
+        assert!(status == 421 && body.contains("--host-whitelist"), "{what:?}: {body}");
+    }
+    cluster.log(0).wait_for(0, "web pages at http://localhost:2").await;
+    let link = [own, ("sec-fetch-site", "cross-site"), ("sec-fetch-mode", "navigate")];
+    assert_eq!(send(port, ("GET", "/console"), &link).await.0, 200);
+    assert_eq!(send(port, ("GET", "/version"), &[]).await.0, 200);
+
+    // The authority of a gRPC call can be anything, but a page can't make such a call either.
+    let endpoint = Endpoint::from_shared(cluster.url(0)).unwrap();
+    let channel = endpoint.origin("http://other.example".parse().unwrap()).connect().await.unwrap();
+    let mut client = pb::kv_client::KvClient::new(channel);
+    client.put(put("k", "v")).await.unwrap();
+    let mut request = Request::new(put("k", "v"));
+    request.metadata_mut().insert("origin", "http://ui.example".parse().unwrap());
+    assert_eq!(client.put(request).await.unwrap_err().code(), Code::PermissionDenied);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flags_allow_a_website_and_a_host_name() {
+    let flags = ["--cors=http://ui.example", "--host-whitelist=db.example"];
+    let flags = flags.map(str::to_owned).to_vec();
+    let cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
+    let (port, ui) = (cluster.ports().client(0), "http://ui.example");
+    assert_eq!(send(port, ("GET", "/version"), &[("host", "DB.example.:1")]).await.0, 200);
+    for (path, reader) in [("/version", Some(ui)), ("/console", None)] {
+        let response = http_with(port, ("GET", path), &[("origin", ui)], "").await.unwrap();
+        let shared = response.header("access-control-allow-origin");
+        assert_eq!((response.status, shared), (200, reader));
+    }
+    for (origin, is_allowed) in [(ui, true), (&cluster.url(0), true), ("http://other", false)] {
         let mut asked = format!("ws://127.0.0.1:{port}/v3/watch").into_client_request().unwrap();
         asked.headers_mut().insert("origin", origin.parse().unwrap());
-        let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         let opened = tokio_tungstenite::client_async(asked, stream).await;
         assert_eq!(opened.is_ok(), is_allowed, "{origin}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_keys_of_an_expired_lease_are_audited() {
+    let flags = vec!["--audit-prefixes=a/".to_owned()];
+    let cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
+    let client = cluster.client(0);
+    // The lease may expire before it has its keys.
+    eventually("a lease has two keys", || async {
+        let lease = client.lease_grant(pb::LeaseGrantRequest { id: 0, ttl: 1 }).await?.id;
+        client.put(pb::PutRequest { lease, ..put("0/other", "hidden") }).await?;
+        client.put(pb::PutRequest { lease, ..put("a/leased", "hidden") }).await
+    })
+    .await;
+    cluster.log(0).wait_for(0, r#""operation":"lease expiry","key":"a/leased""#).await;
+    assert_eq!([cluster.log(0).find("0/other"), cluster.log(0).find("hidden")], [None, None]);
 }

@@ -80,7 +80,8 @@ async fn renewals_are_answered_line_by_line() {
 /// message for each request, and one for each answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_watches_over_a_web_socket() {
-    let cluster = Cluster::with_members(1).await;
+    let flags = vec!["--cors=*".to_owned()];
+    let cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
     let port = cluster.ports().client(0);
     let asked = http_with(port, ("OPTIONS", "/v3/watch"), &[("origin", "http://ui")], "").await;
     let asked = asked.unwrap();
@@ -225,18 +226,16 @@ async fn a_web_socket_takes_the_cookie_unless_a_foreign_page_opens_it() {
     let mut cluster = users::cluster(1).await;
     users::lock(&cluster.client(0)).await;
     let (port, ann) = (cluster.ports().client(0), json!({ "name": "ann", "password": "a secret" }));
-    for (cors, origin, expected) in [
-        ("*", None, "header"),
-        ("*", Some(&*cluster.url(0)), "header"),
-        ("*", Some("http://127.0.0.1"), "user name is empty"),
-        ("*", Some("null"), "user name is empty"),
-        ("http://ui.example", Some("http://ui.example"), "header"),
+    cluster.kill(0).await;
+    cluster.set_flags(0, &["--cors=http://ui.example,*".to_owned()]);
+    cluster.restart(0).await;
+    for (origin, expected) in [
+        (None, "header"),
+        (Some(&*cluster.url(0)), "header"),
+        (Some("http://127.0.0.1"), "user name is empty"),
+        (Some("null"), "user name is empty"),
+        (Some("http://ui.example"), "header"),
     ] {
-        if cors != "*" {
-            cluster.kill(0).await;
-            cluster.set_flags(0, &[format!("--cors={cors}")]);
-            cluster.restart(0).await;
-        }
         let (_, answer) = post(port, "auth/authenticate", "", &ann).await;
         let cookie = format!("other_token=1; token={}", answer["token"].as_str().unwrap());
         let mut asked = format!("ws://127.0.0.1:{port}/v3/kv/range").into_client_request().unwrap();

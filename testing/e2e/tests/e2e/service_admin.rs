@@ -299,6 +299,11 @@ async fn a_plaintext_port_is_safe_from_web_sites() {
     let port = address.rsplit_once(':').unwrap().1.parse().unwrap();
     assert_eq!(console_state(port, 1).await["service"], "stock");
     assert_eq!(status_for_host(port, "example.org").await, 403);
+    for port in [port, service.monitoring_port(1)] {
+        let foreign = http_with(port, ("GET", "/livez"), &[("origin", "http://other")], "").await;
+        assert_eq!(foreign.unwrap().status, 403);
+    }
+    assert_eq!(status_for_host(service.monitoring_port(1), "example.org").await, 403);
     let form = ("POST", "/etcdserverpb.Cluster/MemberRemove");
     let posted = http_with(port, form, &[("content-type", "text/plain")], "").await;
     assert_eq!(posted.unwrap().status, 404);

@@ -53,7 +53,7 @@ async fn only_a_token_of_root_shows_prefixes() {
                 assert!(errors.contains("permission denied") && !errors.contains(&token));
             }
         }
-        let headers = [("token", &*token), ("origin", "http://other.example")];
+        let headers = [("token", &*token)];
         let get = |path| http_with(cluster.ports().client(0), ("GET", path), &headers, "");
         for path in ["/console/usage", "/console/traffic", "/console/top"] {
             let answer = get(path).await.unwrap();

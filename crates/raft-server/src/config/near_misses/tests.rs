@@ -159,6 +159,8 @@ fn a_slip_that_would_lose_backups_is_refused() {
             (("backup-retention-age", "72"), &["--backup-url=/b"][..]),
             (("backup-retention-age", "2592000000"), &["--backup-url=/b"]),
             (("backup-retention-count", "1.000"), &["--backup-url=/b"]),
+            (("backup-recipients", ""), &["--backup-url=/b"]),
+            (("backup-recipients", ","), &["--backup-url=/b"]),
             (("backup-url", "~/backups"), &[]),
         ] {
             let outcome = Outcome::of_setting(place, setting, flags);
@@ -251,7 +253,6 @@ fn a_setting_that_another_one_defeats_is_named() {
         (("preferred-leaders", "db1"), &[]),
         (("preferred-leaders", "http://localhost:2379"), &[]),
         (("backup-retention-age", "3m"), &["--backup-url=/b"]),
-        (("backup-retention-age", "720h"), &["--backup-url=/b"]),
         (("backup-log-interval", "3h"), &["--backup-url=/b"]),
         (("backup-url", "/d/backups"), &["--data-dir=/d"]),
         (("backup-retention-age", "1.000h"), &["--backup-url=/b"]),

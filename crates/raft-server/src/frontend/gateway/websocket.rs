@@ -34,7 +34,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, O
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
 use super::counted_socket::{Count, CountedSocket};
-use super::{ARRIVAL_TIME_MAX, Answers, call, cors, find, identify, read, refuse, text_bytes_max};
+use super::{ARRIVAL_TIME_MAX, Answers, call, find, read, refuse, text_bytes_max};
 use crate::api::memory_budget::Reservation;
 use crate::frontend::connection_info::Client;
 use crate::frontend::grpc::Services;
@@ -56,8 +56,8 @@ pub(crate) fn accept(
     client: &Client,
 ) -> Response<Body> {
     let upgrade = hyper::upgrade::on(&mut request);
-    let (parts, _) = request.into_parts();
-    let mut headers = parts.headers;
+    let (mut parts, _) = request.into_parts();
+    let headers = &mut parts.headers;
     let key = headers.get(SEC_WEBSOCKET_KEY).cloned();
     let is_known = headers.get(SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
     let (Some(key), true, Some((path, method))) = (key, is_known, find(parts.uri.path())) else {
@@ -65,11 +65,7 @@ pub(crate) fn accept(
             "a WebSocket request needs the headers Sec-WebSocket-Key and Sec-WebSocket-Version: 13";
         return refuse(&Status::invalid_argument(text));
     };
-    // A browser sends no preflight request for a web socket, so the server checks the origin.
-    if !cors::is_allowed(&services.member.config.cors, &headers) {
-        return refuse(&Status::permission_denied("this page's origin is not allowed by --cors"));
-    }
-    let token = token_in_protocol(&headers);
+    let token = token_in_protocol(headers);
     let mut answer = Response::new(Body::empty());
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     answer.headers_mut().insert(UPGRADE, HeaderValue::from_static("websocket"));
@@ -78,13 +74,10 @@ pub(crate) fn accept(
     if let Some(token) = token {
         answer.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
         headers.insert(AUTHORIZATION, token);
-    } else if cors::may_use_cookies(&services.member.config.cors, &headers)
-        && let Some(token) = token_in_cookie(&headers)
-    {
+    } else if let Some(token) = token_in_cookie(headers) {
         headers.entry(AUTHORIZATION).or_insert(token);
     }
-    let mut request = call(&path, &headers);
-    identify(&mut request, &headers, client);
+    let request = call(&path, &parts);
     let (services, client) = (Arc::clone(services), client.clone());
     tokio::spawn(async move {
         // The upgrade fails if the client disconnected before it got the response.
