@@ -95,13 +95,21 @@ impl Client {
         tls: TlsArgs,
         user: Option<User>,
     ) -> Self {
-        let dialer = self.dialer.with_tls(tls);
+        let dialer = self.dialer.with_tls(tls.for_endpoints(&endpoints));
         Self { endpoints, dialer, user, token: None, ..self.clone() }
     }
 
     /// The endpoints, in the order in which they are tried.
     pub(crate) fn endpoints(&self) -> &[Endpoint] {
         &self.endpoints
+    }
+
+    /// Leaves out a member's plaintext URLs if this client requires TLS. If no other URL would
+    /// remain, they all stay, so that the call reports why the member can't be reached.
+    pub(crate) fn usable_urls(&self, urls: Vec<String>) -> Vec<String> {
+        let is_usable = |url: &&String| url.parse().ok().is_none_or(|to| self.dialer.allows(&to));
+        let usable: Vec<_> = urls.iter().filter(is_usable).cloned().collect();
+        if usable.is_empty() { urls } else { usable }
     }
 
     /// Returns a copy of this client with other endpoints.

@@ -597,3 +597,45 @@ async fn servers_with_tls_are_verified_and_shown_a_certificate() {
     assert!(nowhere.stderr.contains("cannot read /nowhere: No such file"), "{}", nowhere.stderr);
     assert_eq!(server.received().len(), 3);
 }
+
+#[tokio::test]
+async fn a_client_with_tls_options_sends_nothing_to_a_plaintext_server() {
+    let dir = tempfile::tempdir().unwrap();
+    let [authority, certificate, key] = certify(dir.path()).unwrap();
+    let plain = Server::start().await;
+    let (bare, url) = (plain.endpoint(), format!("http://{}", plain.endpoint()));
+    for (endpoint, remedy) in [(&url, "use an https:// endpoint"), (&bare, "use http://")] {
+        for (name, value) in
+            [("ETCDCTL_CACERT", &*authority), ("RAFTCTL_INSECURE_SKIP_TLS_VERIFY", "true")]
+        {
+            let put = Raftctl::new(&["put", "k", "v", "--endpoints", endpoint]);
+            let ended = put.with_variable(name, value).run().await;
+            assert!(ended.code == 1 && ended.stderr.contains(remedy), "{}", ended.stderr);
+        }
+    }
+
+    let keyring = Keyring::open(Tls::mutual(&certificate, &key, &authority)).unwrap();
+    let secure = Server::start_with(Some(keyring)).await;
+    let secure_url = format!("https://{}", secure.endpoint());
+    let options = ["--cacert", &authority, "--cert", &certificate, "--key", &key];
+    let status = [&options[..], &["endpoint", "status", "--cluster"]].concat();
+    for (client_urls, code) in [(vec![url.clone()], 1), (vec![url, secure_url.clone()], 0)] {
+        secure.clone().with_members(vec![Member { id: 1, client_urls, ..Member::default() }]);
+        let ended = run_at(&[&secure_url], &status).await;
+        assert_eq!(ended.code, code, "{}", ended.stderr);
+    }
+    assert_eq!(plain.received(), []);
+}
+
+#[tokio::test]
+async fn a_client_without_tls_options_is_told_that_the_server_needs_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let [authority, certificate, key] = certify(dir.path()).unwrap();
+    let keyring = Keyring::open(Tls::mutual(&certificate, &key, &authority)).unwrap();
+    let server = Server::start_with(Some(keyring)).await;
+    for command in [&["put", "k", "v"][..], &["endpoint", "health"]] {
+        let Ended { stdout, stderr, .. } = run_at(&[&server.endpoint()], command).await;
+        let printed = stdout + &stderr;
+        assert!(printed.contains("requires TLS") && printed.contains("--cacert"), "{printed}");
+    }
+}

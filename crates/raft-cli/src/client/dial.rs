@@ -9,7 +9,7 @@ use std::io;
 
 use raft_api::open_channel;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 use tokio_util::io::InspectReader;
 use tonic::transport::{Channel, Endpoint as Target};
@@ -50,7 +50,7 @@ impl Dialer {
             drop(raft_net::resolve(&address, Duration::ZERO));
         }
         Self {
-            tls: global.tls.clone(),
+            tls: global.tls.clone().for_endpoints(&global.endpoints),
             dial_timeout: match global.dial_timeout {
                 Duration::ZERO => Duration::MAX,
                 limit => limit,
@@ -68,6 +68,11 @@ impl Dialer {
     /// Returns a copy of this dialer with other TLS options.
     pub(crate) fn with_tls(&self, tls: TlsArgs) -> Self {
         Self { tls, ..self.clone() }
+    }
+
+    /// Whether the TLS options allow this endpoint.
+    pub(crate) fn allows(&self, endpoint: &Endpoint) -> bool {
+        self.tls.scheme(endpoint).is_ok()
     }
 
     /// Connects, and waits for the first bytes of the server.
@@ -88,20 +93,25 @@ impl Dialer {
         to: &Endpoint,
         time_max: Duration,
     ) -> Result<Channel, Failure> {
+        let scheme = self.tls.scheme(to).map_err(|refused| Failure::Dial(refused.to_string()))?;
         let start = Instant::now();
         if let Some(address) = address(to) {
             let resolved = raft_net::resolve(&address, time_max).await;
             resolved.map_err(|error| Failure::Dial(error.to_string()))?;
         }
         let left = time_max.saturating_sub(start.elapsed()).min(self.dial_timeout);
-        match timeout(left, self.connect(to, left)).await {
+        match timeout(left, self.connect(to, scheme, left)).await {
             Ok(connected) => connected.map_err(Failure::Dial),
             Err(_elapsed) => Err(Failure::DialTimeout(time_max.min(self.dial_timeout))),
         }
     }
 
-    async fn connect(&self, to: &Endpoint, time_max: Duration) -> Result<Channel, String> {
-        let scheme = self.tls.scheme(to);
+    async fn connect(
+        &self,
+        to: &Endpoint,
+        scheme: Scheme,
+        time_max: Duration,
+    ) -> Result<Channel, String> {
         let mut target = Target::from_shared(to.uri(scheme)).map_err(|error| reason(&error))?;
         if !self.keepalive_time.is_zero() {
             // Pings detect that the server of a long stream is gone.
@@ -112,12 +122,16 @@ impl Dialer {
         match scheme {
             Scheme::Https => tls::connect(&self.tls, &target, time_max).await,
             Scheme::Http => {
-                let open = |address: String| async move { raft_net::connect(&address).await };
+                let address = address(to).unwrap_or_default();
+                let open = move || {
+                    let address = address.clone();
+                    async move { raft_net::connect(&address).await }
+                };
                 connect_plain(&target, open).await
             }
             Scheme::Unix => {
                 let path = to.socket().unwrap_or_default().to_owned();
-                connect_plain(&target, move |_| crate::system::connect_socket(path.clone())).await
+                connect_plain(&target, move || crate::system::connect_socket(path.clone())).await
             }
         }
     }
@@ -132,27 +146,45 @@ fn address(endpoint: &Endpoint) -> Option<String> {
 /// Connects over the streams of `open`, and waits for the first bytes of the server.
 async fn connect_plain<S, F>(
     target: &Target,
-    mut open: impl FnMut(String) -> F + Send + 'static,
+    mut open: impl FnMut() -> F + Send + 'static,
 ) -> Result<Channel, String>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     F: Future<Output = io::Result<S>> + Send + 'static,
 {
-    // The length of the first read is 0 if the server closed the connection.
-    let (sender, mut first_read) = watch::channel(None::<usize>);
-    let open_observed = move |address| {
-        let (opening, sender) = (open(address), sender.clone());
-        let report = move |bytes: &[u8]| {
-            sender.send_if_modified(|len| len.is_none() && len.replace(bytes.len()).is_none());
-        };
-        async move { opening.await.map(|stream| InspectReader::new(stream, report)) }
+    // The sender is dropped with the first stream, however that ends.
+    let (sender, first_byte) = oneshot::channel();
+    let mut first = Some((open().await.map_err(|error| reason(&error))?, Some(sender)));
+    let open_observed = move |_address| {
+        let opening = first.take().ok_or_else(&mut open);
+        async move {
+            let (stream, mut sender) = match opening {
+                Ok(first) => first,
+                Err(reopening) => (reopening.await?, None),
+            };
+            Ok(InspectReader::new(stream, move |bytes: &[u8]| {
+                if let Some(sender) = sender.take() {
+                    _ = sender.send(bytes.first().copied());
+                }
+            }))
+        }
     };
-    let channel = open_channel(target, open_observed).await.map_err(|error| reason(&error))?;
-    match first_read.wait_for(Option::is_some).await.as_deref() {
-        Ok(Some(1..)) => Ok(channel),
-        Ok(_) | Err(_) => Err("the server closed the connection".to_owned()),
-    }
+    let channel = open_channel(target, open_observed).await;
+    // Some TLS servers send an alert before they close the connection, and it may get lost.
+    let problem = match (channel, first_byte.await) {
+        (Ok(channel), Ok(Some(SETTINGS_FIRST_BYTE))) => return Ok(channel),
+        (_, Ok(Some(TLS_ALERT))) => "the server requires TLS;",
+        (_, Ok(Some(1..))) => "the server did not respond with gRPC; if it requires TLS,",
+        _ => "the server closed the connection; if it requires TLS,",
+    };
+    Err(format!("{problem} use an https:// endpoint with --cacert"))
 }
+
+/// An HTTP/2 server starts with the length of its settings, which is far below 64 KiB.
+const SETTINGS_FIRST_BYTE: u8 = 0;
+
+/// The first byte of a TLS record that reports an error.
+const TLS_ALERT: u8 = 21;
 
 /// gRPC servers close connections that ping more often; etcdctl has the same limit.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);

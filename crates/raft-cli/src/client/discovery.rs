@@ -3,7 +3,7 @@
 use raft_api::discovery::srv_urls;
 
 use crate::client::options::Global;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Scheme};
 use crate::error::DiscoveryError;
 use crate::output::eprint_line;
 
@@ -18,17 +18,18 @@ pub(crate) async fn endpoints(global: &Global) -> Result<Option<Vec<Endpoint>>, 
     for problem in records.problems {
         eprint_line(format_args!("warning: --discovery-srv: {problem}"));
     }
-    let mut found = Vec::new();
-    for url in records.urls {
-        if url.starts_with("http:") && !global.insecure_discovery {
+    // A target that is not a valid host name is skipped.
+    let mut found: Vec<Endpoint> = records.urls.iter().filter_map(|url| url.parse().ok()).collect();
+    found.retain(|endpoint| {
+        let is_allowed = endpoint.scheme() == Some(Scheme::Https)
+            || global.insecure_discovery && global.tls.scheme(endpoint).is_ok();
+        if !is_allowed {
             eprint_line(format_args!(
-                "warning: endpoint {url} ignored because --insecure-discovery=false requires TLS"
+                "warning: endpoint {endpoint} ignored because you asked for TLS"
             ));
-        } else {
-            // A target that is not a valid host name is skipped.
-            found.extend(url.parse::<Endpoint>());
         }
-    }
+        is_allowed
+    });
     if found.is_empty() {
         let reason =
             "no usable SRV record was found for _etcd-client-ssl._tcp or _etcd-client._tcp";

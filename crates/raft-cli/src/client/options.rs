@@ -29,7 +29,7 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "NAME", hide_short_help = true)]
     pub(crate) discovery_srv_name: Option<String>,
 
-    /// Accept endpoints from SRV records even if they don't use TLS
+    /// Accept endpoints from SRV records even if they don't use TLS, unless a TLS option is set
     #[arg(long, global = true, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_value_t = true, default_missing_value = "true", hide_short_help = true)]
     #[arg(action = clap::ArgAction::Set)]

@@ -1,7 +1,8 @@
 //! TLS with the options of etcdctl.
 //!
-//! An endpoint with `https://` speaks TLS, one with `http://` does not. An endpoint without a
-//! scheme uses TLS if a certificate or CA is given, or `--insecure-transport=false`.
+//! A client that was asked for TLS never connects without it. That matters most for the endpoints
+//! that the user hasn't typed: an SRV record or a member list must not be able to send a password
+//! to a plaintext port. Every connection gets its protocol from [`TlsArgs::scheme`].
 
 use std::io;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use raft_api::open_channel;
-use raft_net::{Keyring, KeyringError, Tls, TlsIdentity, Trust};
+use raft_net::{Keyring, KeyringError, Tls, TlsError, TlsIdentity, Trust};
 use tonic::transport::{self, Channel};
 
 use crate::endpoint::{Endpoint, Scheme};
@@ -39,19 +40,39 @@ pub(crate) struct TlsArgs {
     #[arg(action = clap::ArgAction::Set)]
     pub(crate) insecure_skip_tls_verify: bool,
 
-    /// Connect without TLS to endpoints that have no scheme, unless --cacert or --cert is set. Set
-    /// to false to use TLS
+    /// Allow connections without TLS, unless another TLS option is set. Set to false to require TLS
     #[arg(long, global = true, num_args = 0..=1, require_equals = true)]
     #[arg(default_value_t = true, default_missing_value = "true", value_name = "BOOL")]
     #[arg(action = clap::ArgAction::Set)]
     pub(crate) insecure_transport: bool,
 }
 
+/// The endpoint is a plaintext one, but the client requires TLS.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this is a plaintext endpoint, but you asked for TLS; use an https:// endpoint, or remove TLS \
+     options and variables such as --cacert and RAFTCTL_CACERT"
+)]
+pub(crate) struct PlaintextRefused;
+
 impl TlsArgs {
-    /// Whether an endpoint uses TLS.
-    pub(crate) fn scheme(&self, endpoint: &Endpoint) -> Scheme {
-        let is_tls = self.cacert.is_some() || self.cert.is_some() || !self.insecure_transport;
-        endpoint.scheme().unwrap_or(if is_tls { Scheme::Https } else { Scheme::Http })
+    /// Returns the options for a client that starts with these endpoints. If they're all
+    /// `https://`, the client requires TLS of the endpoints that it learns later, too.
+    pub(crate) fn for_endpoints(self, endpoints: &[Endpoint]) -> Self {
+        let are_https = endpoints.iter().all(|endpoint| endpoint.scheme() == Some(Scheme::Https));
+        Self { insecure_transport: self.insecure_transport && !are_https, ..self }
+    }
+
+    /// Returns the protocol to use with an endpoint.
+    pub(crate) fn scheme(&self, endpoint: &Endpoint) -> Result<Scheme, PlaintextRefused> {
+        let has_files = self.cacert.is_some() || self.cert.is_some();
+        let requires_tls = has_files || self.insecure_skip_tls_verify || !self.insecure_transport;
+        match endpoint.scheme() {
+            None if requires_tls => Ok(Scheme::Https),
+            None => Ok(Scheme::Http),
+            Some(Scheme::Http | Scheme::Unix) if requires_tls => Err(PlaintextRefused),
+            Some(scheme) => Ok(scheme),
+        }
     }
 
     fn tls(&self) -> Tls {
@@ -80,10 +101,20 @@ pub(crate) async fn connect(
         let keyring = Arc::clone(&keyring);
         async move {
             let stream = raft_net::connect(&address).await?;
-            keyring.dial(&address, stream, limit).await.map_err(io::Error::other)
+            keyring.dial(&address, stream, limit).await.map_err(|error| explained(&error))
         }
     };
     open_channel(target, open).await.map_err(|error| reason(&error))
+}
+
+/// Adds the remedy to the errors that a plaintext server causes.
+fn explained(error: &TlsError) -> io::Error {
+    let remedy = if matches!(error, TlsError::Plaintext | TlsError::HungUp) {
+        "; for a server without TLS, use http:// and no TLS options"
+    } else {
+        ""
+    };
+    io::Error::other(format!("{error}{remedy}"))
 }
 
 #[cfg(test)]
@@ -93,22 +124,41 @@ mod tests {
     use super::*;
     use crate::args::Cli;
 
-    /// The scheme of the endpoint decides, then the options, as with etcdctl.
+    /// The protocol for an endpoint that a client with these options has learned.
+    fn scheme(options: &[&str], endpoint: &str) -> Result<Scheme, PlaintextRefused> {
+        let global = Cli::try_parse_from(["raftctl", "get", "k"].iter().chain(options));
+        let global = global.unwrap().global;
+        global.tls.for_endpoints(&global.endpoints).scheme(&endpoint.parse().unwrap())
+    }
+
     #[test]
-    fn the_endpoint_says_what_is_spoken() {
-        let scheme = |options: &[&str]| {
-            let words = ["raftctl", "get", "k"].iter().chain(options);
-            let global = Cli::try_parse_from(words).unwrap().global;
-            global.tls.scheme(&global.endpoints[0])
-        };
-        assert_eq!(scheme(&[]), Scheme::Http);
-        assert_eq!(scheme(&["--endpoints=https://h:1"]), Scheme::Https);
-        assert_eq!(scheme(&["--cacert=c"]), Scheme::Https);
-        assert_eq!(scheme(&["--cert=c", "--key=k"]), Scheme::Https);
-        assert_eq!(scheme(&["--insecure-transport=false"]), Scheme::Https);
-        assert_eq!(scheme(&["--insecure-transport"]), Scheme::Http);
-        assert_eq!(scheme(&["--cacert=c", "--endpoints=http://h:1"]), Scheme::Http);
+    fn a_client_that_was_asked_for_tls_uses_nothing_else() {
+        for options in [
+            &["--cacert=c"][..],
+            &["--cert=c", "--key=k"],
+            &["--insecure-skip-tls-verify"],
+            &["--insecure-transport=false"],
+            &["--cacert=c", "--insecure-transport=true"],
+            &["--endpoints=https://a:1,https://b:1"],
+        ] {
+            assert_eq!(scheme(options, "h:1"), Ok(Scheme::Https), "{options:?}");
+            assert_eq!(scheme(options, "http://h:1"), Err(PlaintextRefused), "{options:?}");
+            assert_eq!(scheme(options, "unix:///s"), Err(PlaintextRefused), "{options:?}");
+        }
         assert!(Cli::try_parse_from(["raftctl", "get", "k", "--cert=c"]).is_err());
+    }
+
+    #[test]
+    fn otherwise_the_endpoint_decides() {
+        for options in [
+            &[][..],
+            &["--insecure-transport", "--insecure-skip-tls-verify=false"],
+            &["--endpoints=https://a:1,http://b:1"],
+        ] {
+            assert_eq!(scheme(options, "h:1"), Ok(Scheme::Http), "{options:?}");
+            assert_eq!(scheme(options, "http://h:1"), Ok(Scheme::Http), "{options:?}");
+            assert_eq!(scheme(options, "https://h:1"), Ok(Scheme::Https), "{options:?}");
+        }
     }
 
     /// Servers are verified unless an option disables that.

@@ -72,7 +72,7 @@ pub(crate) struct MirrorArgs {
     /// PEM file with the private key for --dest-cert
     #[arg(long, value_name = "FILE", requires = "dest_cert")]
     dest_key: Option<PathBuf>,
-    /// Like --insecure-transport, but for the destination. Set to false to use TLS
+    /// Like --insecure-transport, but for the destination. Set to false to require TLS
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     dest_insecure_transport: bool,
