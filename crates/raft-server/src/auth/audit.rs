@@ -3,9 +3,10 @@
 //! There is one line for each change to users or roles, each denied request, and each write to an
 //! audited key. Lines never contain passwords, hashes, tokens, or values.
 //!
-//! A line is written only by the member that received the call. To get the complete audit log,
-//! collect the lines from all members.
+//! A line about a call is written only by the member that received it. To get the complete audit
+//! log, collect the lines from all members.
 
+mod applied;
 mod writes;
 
 use std::net::SocketAddr;
@@ -15,6 +16,7 @@ use raft_api::EtcdError;
 use raft_api::tonic::{Code, Status};
 use raft_kv::{Access, AuthChange};
 
+pub(crate) use self::applied::{Cause, changes_after};
 pub(crate) use self::writes::{Audited, CLIENT};
 use super::Caller;
 

@@ -29,6 +29,7 @@ use raft_runtime::{
     Awaited, EntryId, FatalError, SnapshotCursor, SnapshotError, SnapshotSource, StateMachine,
 };
 
+use crate::auth::audit::{self, Cause};
 use crate::auth::{TOKEN_COMMAND as TOKEN, Tokens};
 use crate::clock;
 use crate::member::cluster_flag::ClusterFlag;
@@ -206,8 +207,8 @@ pub struct Machine {
     pub(crate) mirror: Mirror,
     /// The long answers, for the calls that wait for them.
     pub(crate) handover: Handover,
-    /// Whether the call that revokes a lease needs the deleted keys, for the audit log.
-    pub(crate) audits: bool,
+    /// The prefixes of the keys whose changes go to the audit log.
+    pub(crate) audit_prefixes: Vec<String>,
     /// The metrics that count applied commands.
     pub metrics: Arc<Metrics>,
     /// Measures the time of applied commands.
@@ -235,7 +236,7 @@ impl Default for Machine {
             tokens: Tokens::default(),
             mirror: Mirror::default(),
             handover: Handover::default(),
-            audits: false,
+            audit_prefixes: Vec::new(),
             metrics: Arc::default(),
             clock: BatchClock::default(),
             tail: None,
@@ -332,8 +333,9 @@ impl Machine {
         if is_new {
             self.clock.begin();
         }
-        let mut can_wait = false;
+        let (mut can_wait, mut is_tick, audited) = (false, false, self.audited_revision(id));
         let see = |action: &Action<'_>, answer: &Answer| {
+            is_tick = matches!(action, Action::Lease(LeaseChange::Tick { .. }));
             can_wait = is_idle(action, answer, self.tail_revision);
             is_of_lease = has_changed_lease(action, answer);
             if is_new {
@@ -352,6 +354,9 @@ impl Machine {
         if let Some(before) = before.filter(|_| is_new) {
             self.metrics.compacted(&before, &self.store.stats());
         }
+        if let Some(revision) = audited.filter(|_| is_tick) {
+            audit::changes_after(revision, Cause::LeaseExpiry, &self.audit_prefixes, &self.store);
+        }
         if mirrored.is_some_and(|revision| is_of_lease || self.store.revision() != revision) {
             self.mirror.end();
         }
@@ -359,12 +364,18 @@ impl Machine {
         Ok(answer)
     }
 
+    /// The revision before this entry, if its changes are audited and it isn't being replayed.
+    fn audited_revision(&self, id: EntryId) -> Option<i64> {
+        let is_audited = !self.audit_prefixes.is_empty() && self.metrics.is_new(id.index);
+        is_audited.then(|| self.store.revision())
+    }
+
     fn keys_revoked_by(
         &self,
         command: &[u8],
         awaited: Option<Awaited>,
     ) -> Option<Vec<SharedBytes>> {
-        let is_wanted = self.audits && awaited == Some(Awaited::Yes);
+        let is_wanted = !self.audit_prefixes.is_empty() && awaited == Some(Awaited::Yes);
         let action = is_wanted.then(|| Proposal::decode(command))?.ok()?.action;
         let Action::Lease(LeaseChange::Revoke { lease }) = action else { return None };
         Some(self.store.lease_keys(lease))
@@ -416,7 +427,16 @@ impl StateMachine for Machine {
             }
             Some((&MIRROR, body)) => {
                 self.make_room()?;
+                let audited = self.audited_revision(id);
                 let answer = self.mirror.apply(body, &self.store);
+                if let Some(revision) = audited {
+                    audit::changes_after(
+                        revision,
+                        Cause::Mirror,
+                        &self.audit_prefixes,
+                        &self.store,
+                    );
+                }
                 self.publish(id, command, false);
                 Ok(answer)
             }

@@ -31,7 +31,10 @@ impl Pair {
             ["--snapshot-count=20", "--snapshot-catchup-entries=2", "--max-request-bytes=20000"];
         let flags = flags.map(str::to_owned).to_vec();
         let mut copy = Cluster::start(Settings { members, flags, ..Settings::default() }).await;
-        copy.set_flags(0, &["--incremental-snapshots".to_owned()]);
+        copy.set_flags(
+            0,
+            &["--incremental-snapshots", "--audit-prefixes=audited/"].map(str::to_owned),
+        );
         let file = copy.dir().join("backup").display().to_string();
         std::fs::write(&file, source.client(0).etcd_backup().await.unwrap()).unwrap();
         copy.kill_all().await;
@@ -335,4 +338,14 @@ async fn a_mirror_that_is_stopped_while_it_is_behind_can_be_continued() {
     pair.copy.client(0).alarm(alarm(2)).await.unwrap();
     (pair.mirror, pair.reports) = start_mirror(&pair.source, &pair.copy).await;
     pair.level().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mirrored_changes_are_audited() {
+    let pair = Pair::start(Cluster::with_members(1).await, 1).await;
+    pair.source.client(0).write("audited/k", "v").await.unwrap();
+    pair.source.client(0).delete_range(delete("audited/k")).await.unwrap();
+    for line in [r#"2,"operation":"mirror put""#, r#"3,"operation":"mirror delete""#] {
+        pair.copy.log(0).wait_for(0, &format!(r#""revision":{line},"key":"audited/k""#)).await;
+    }
 }

@@ -467,10 +467,14 @@ async fn auth_7_a_certificate_names_a_user() {
     refused(client.read("w/k").await, EtcdError::PermissionDenied);
     assert_eq!(root.read("w/k").await.unwrap().as_deref(), Some("v"));
 
-    // In JSON, too, unless a web page calls: a browser shows its certificate for every site.
+    // In JSON, too, unless another site calls: a browser shows its certificate for every site.
     let (keyring, url) = (Keyring::open(tls).unwrap(), cluster.tls_url(0));
     let address = url.trim_start_matches("https://");
-    for (header, status) in [(("accept", "*/*"), 200), (("origin", "http://other.example"), 400)] {
+    for (header, status) in [
+        (("accept", "*/*"), 200),
+        (("origin", &url), 200),
+        (("origin", "https://other.example"), 403),
+    ] {
         let stream = TcpStream::connect(address).await.unwrap();
         let stream = keyring.dial(address, stream, TIMEOUT).await.unwrap();
         let (mut sender, connection) =
