@@ -13,6 +13,9 @@ use serde_json::Value;
 #[derive(Debug)]
 pub(crate) struct BackupSummary {
     pub(crate) header: Header,
+    /// The revision that a restore continues from. For a database, the header has that of the last
+    /// remaining change instead, as in etcdutl, and a compaction can lower that.
+    pub(crate) store_revision: u64,
     /// The SHA-256 at the end of the file; `None` for a copy of etcd's database, which has none.
     pub(crate) hash: Option<Hash>,
     /// The hash that `etcdutl snapshot status` shows; for raftd's format, the start of the SHA-256.
@@ -155,7 +158,8 @@ impl BackupSummary {
     fn from_raftd(header: Header, hash: Hash) -> Self {
         let [a, b, c, d, ..] = hash.0;
         let (short_hash, bytes) = (u32::from_be_bytes([a, b, c, d]), header.file_bytes());
-        Self { header, hash: Some(hash), short_hash, bytes, application: None }
+        let store_revision = header.revision;
+        Self { header, store_revision, hash: Some(hash), short_hash, bytes, application: None }
     }
 }
 
@@ -180,6 +184,7 @@ fn read_database(mut database: Database<File>) -> Result<BackupSummary, Unusable
     };
     Ok(BackupSummary {
         header,
+        store_revision: status.revision.max(contents.compacted_revision).max(1).unsigned_abs(),
         hash: None,
         short_hash: status.hash,
         bytes: status.bytes,

@@ -60,7 +60,7 @@ async fn a_backup_is_saved_as_it_was_sent() {
     let server = Server::start().await.with_backup(&[&SOUND[..100], &SOUND[100..]], None);
     let ended = save(&server, directory.path(), &[]).await;
     assert_eq!(ended, (0, "Snapshot saved at backup\n".to_owned(), String::new()));
-    assert_eq!(server.received(), [Received::Snapshot]);
+    assert!(matches!(server.received()[..], [Received::Range(_), Received::Snapshot]));
     assert_eq!(fs::read(directory.path().join("backup")).expect("it was saved"), SOUND);
     assert_eq!(files(directory.path()), ["backup"]);
 }
@@ -82,6 +82,29 @@ async fn an_earlier_backup_is_replaced_by_a_complete_one_only() {
         assert_eq!((code, &fs::read(&file).expect("it is there")[..]), (0, SOUND), "{stderr}");
     }
     assert_eq!(files(directory.path()), ["backup"]);
+}
+
+/// Like etcd without a quorum, this server fails a linearizable read but sends a snapshot.
+async fn server_without_quorum() -> Server {
+    let no_leader = Fault::Refuse(Status::unavailable("etcdserver: no leader"));
+    Server::start().await.with_backup(&[SOUND], None).with_fault(no_leader)
+}
+
+#[tokio::test]
+async fn a_snapshot_that_no_quorum_confirms_fails_and_gets_another_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let (code, stdout, stderr) = save(&server_without_quorum().await, path, &[]).await;
+    assert_eq!((code, &stdout[..]), (1, ""));
+    assert!(stderr.contains("saved backup.stale-5 instead of backup: no quorum"), "{stderr}");
+    assert_eq!(files(path), ["backup.stale-5"]);
+
+    let well = Server::start().await.with_backup(&[SOUND], None);
+    let endpoints = [server_without_quorum().await.endpoint(), well.endpoint()].join(",");
+    let (code, _, stderr) =
+        run(&["--endpoints", &endpoints, "snapshot", "save", "backup"], path).await;
+    assert_eq!((code, &stderr[..]), (0, ""));
+    assert!(well.received().contains(&Received::Snapshot));
 }
 
 /// An existing file that is no backup is not changed, and no request is sent.
@@ -137,7 +160,8 @@ async fn a_failing_server_is_skipped() {
     assert_eq!(code, 1, "{stderr}");
     assert_eq!(files(directory.path()), [""; 0]);
 
-    let refuses = fault(Fault::Refuse(Status::unavailable("no"))).await;
+    let refusal = || Fault::Refuse(Status::unavailable("no"));
+    let refuses = fault(refusal()).await.with_fault(refusal());
     let well = Server::start().await.with_backup(&[SOUND], None);
     let endpoints = [refuses.endpoint(), well.endpoint()].join(",");
     let arguments = ["--endpoints", &endpoints, "snapshot", "save", "backup"];

@@ -1,8 +1,9 @@
 //! `snapshot`: saves, verifies, inspects and restores backups of a cluster.
 //!
 //! * A file gets its name when it is complete, durable and verified; until then it is `FILE.part`.
-//! * An intact copy of a store that has lost records is kept as `FILE.damaged`: it may be the only
-//!   copy, but must not replace a good backup.
+//! * A doubtful snapshot may be the only copy of the data, but must not replace a good backup. The
+//!   command fails and keeps it under another name: `FILE.damaged` if the store has lost records,
+//!   and `FILE.stale-REVISION` if it may be missing acknowledged writes.
 //! * Only an earlier backup is replaced, never another file.
 //! * `verify` and `inspect` only read a file.
 //!
@@ -16,12 +17,13 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
-use raft_api::WITHOUT_QUORUM_HEADER;
-use raft_api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use raft_api::etcdserverpb::{RangeRequest, SnapshotRequest, SnapshotResponse};
+use raft_api::{SERVICE_HEADER, VERSION_HEADER, WITHOUT_QUORUM_HEADER};
 use raft_etcd::DatabaseError;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tonic::metadata::AsciiMetadataValue;
-use tonic::{Request, Response, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use self::draft::{Draft, with_suffix};
 use self::restore::RestoreArgs;
@@ -30,15 +32,16 @@ use crate::client::{Client, Connection};
 use crate::endpoint::Endpoint;
 use crate::error::{CallError, CliError, Failure};
 use crate::output::responses::{Action, Described};
-use crate::output::{Format, Report, eprint_line, human_bytes};
+use crate::output::{Format, Report, human_bytes};
 
 /// The commands about backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
     /// Save a snapshot of the cluster to a file
     ///
-    /// If the cluster has a quorum, the snapshot includes every write that was acknowledged before
-    /// you ran the command. There is no timeout unless you set --command-timeout.
+    /// The snapshot includes every write that was acknowledged before you ran the command. If that
+    /// can't be confirmed, for example without a quorum, the command fails and saves the snapshot
+    /// as FILE.stale-REVISION. There is no timeout unless you set --command-timeout.
     ///
     /// If the file holds an earlier snapshot, raftctl replaces it once the new snapshot is
     /// complete. Any other kind of file is never overwritten.
@@ -143,50 +146,85 @@ fn describe(
     Ok(Described { action, file: file.into(), summary, version: String::new() })
 }
 
-/// Begins a backup at the first endpoint that has a quorum, or else at the first that answers.
-async fn begin(
-    client: &Client,
-    format: &'static str,
-) -> Result<(Endpoint, Streaming<SnapshotResponse>), CallError> {
-    let call = async |to: Connection| {
+/// A snapshot that a server has begun to send.
+struct Download {
+    stream: Streaming<SnapshotResponse>,
+    /// Whether a quorum has confirmed that the server has every acknowledged write.
+    is_confirmed: bool,
+}
+
+impl Download {
+    async fn request(to: Connection, format: &'static str) -> Result<Self, Status> {
+        // etcd sends whatever it has without saying so. After a linearizable read, that's enough.
+        let key = "snapshot".into();
+        let mut read = Request::new(RangeRequest { key, count_only: true, ..Default::default() });
+        read.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
+        let has_caught_up = to.clone_handle().kv().range(read).await.is_ok();
+
         let mut request = Request::new(SnapshotRequest {});
         request.metadata_mut().insert(FORMAT_HEADER, AsciiMetadataValue::from_static(format));
-        to.maintenance().snapshot(request).await
-    };
-    let is_unconfirmed =
-        |backup: &Response<_>| backup.metadata().contains_key(WITHOUT_QUORUM_HEADER);
-    let (mut endpoint, mut backup) = client.read_from(call).await?;
-    if is_unconfirmed(&backup) {
-        let others = client.endpoints().iter().filter(|other| **other != endpoint);
-        for other in others.cloned().collect::<Vec<_>>() {
-            let answer = client.with_endpoints(vec![other.clone()]).read(call).await;
-            if let Some(confirmed) = answer.ok().filter(|backup| !is_unconfirmed(backup)) {
-                (endpoint, backup) = (other, confirmed);
-                break;
+        let (metadata, stream, _) = to.maintenance().snapshot(request).await?.into_parts();
+        let asks_quorum_itself =
+            metadata.contains_key(VERSION_HEADER) || metadata.contains_key(SERVICE_HEADER);
+        let is_confirmed =
+            (has_caught_up || asks_quorum_itself) && !metadata.contains_key(WITHOUT_QUORUM_HEADER);
+        Ok(Self { stream, is_confirmed })
+    }
+}
+
+/// Begins a backup at the first endpoint that has a quorum, or else at the first that responds.
+async fn begin(client: &Client, format: &'static str) -> Result<(Endpoint, Download), CallError> {
+    let call = async |to: Connection| Download::request(to, format).await;
+    let (endpoint, first) = client.read_from(call).await?;
+    if !first.is_confirmed {
+        for other in client.endpoints().iter().filter(|other| **other != endpoint) {
+            let download = client.with_endpoints(vec![other.clone()]).read(call).await;
+            if let Some(confirmed) = download.ok().filter(|download| download.is_confirmed) {
+                return Ok((other.clone(), confirmed));
             }
         }
     }
-    if is_unconfirmed(&backup) {
-        eprint_line(format_args!(
-            "warning: {endpoint} has no quorum, so the backup may be missing acknowledged writes"
-        ));
+    Ok((endpoint, first))
+}
+
+/// Says why a new snapshot may be missing acknowledged writes, if it may.
+fn why_stale(
+    new: &BackupSummary,
+    is_confirmed: bool,
+    earlier: Option<BackupSummary>,
+) -> Option<String> {
+    if !is_confirmed {
+        return Some(
+            "no quorum has confirmed that the snapshot has every acknowledged write; \
+             try again when the cluster has a leader"
+                .to_owned(),
+        );
     }
-    Ok((endpoint, backup.into_inner()))
+    // The cluster was wiped or restored, so the file may have the only copy of the later writes.
+    let same_cluster = earlier.filter(|old| old.header.cluster == new.header.cluster);
+    let newer = same_cluster.filter(|old| old.store_revision > new.store_revision)?;
+    Some(format!(
+        "the existing file has revision {}, but the cluster is back at {}; \
+         move the file away if you restored or reset the cluster",
+        newer.store_revision, new.store_revision
+    ))
 }
 
 /// Saves a backup.
 async fn save(client: &Client, args: &SaveArgs) -> Result<Described, CliError> {
     let SaveArgs { file, format } = args;
     let mut draft = Draft::create(file)?;
+    // Reading a large file takes a while, so it happens during the download.
+    let path = file.clone();
+    let earlier = spawn_blocking(move || inspect(&path).ok());
     let saved = async {
-        let (endpoint, stream) = begin(client, format.name()).await?;
-        let received = receive(stream, &mut draft).await?;
-        match received {
-            Ok(version) => Ok((endpoint, version)),
+        let (endpoint, Download { stream, is_confirmed }) = begin(client, format.name()).await?;
+        match receive(stream, &mut draft).await? {
+            Ok(version) => Ok((endpoint, version, is_confirmed)),
             Err((received, failure)) => Err(CliError::Broken { endpoint, received, failure }),
         }
     };
-    let (endpoint, version) = match client.time_limit() {
+    let (endpoint, version, is_confirmed) = match client.time_limit() {
         None => saved.await?,
         Some(limit) => {
             let ended = timeout(limit, saved).await;
@@ -202,6 +240,13 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<Described, CliError> {
         }
         Err(error) => return Err(CliError::NoBackup { endpoint, error }),
     };
+    let earlier = earlier.await.expect("reading a file doesn't panic");
+    if let Some(why) = why_stale(&summary, is_confirmed, earlier) {
+        let kept = with_suffix(file, &format!(".stale-{}", summary.store_revision));
+        draft.publish(&kept)?;
+        let (file, kept) = (file.display(), kept.display());
+        return Err(CliError::Backups(format!("saved {kept} instead of {file}: {why}")));
+    }
     draft.publish(file)?;
     Ok(Described { action: Action::Saved, file: file.into(), summary, version })
 }

@@ -162,6 +162,8 @@ pub(crate) async fn begin(
         message
     });
     let mut response = Response::new(Box::pin(messages) as BackupStream);
+    let version = MetadataValue::from_static(PRODUCT_VERSION);
+    response.metadata_mut().insert(raft_api::VERSION_HEADER, version);
     if !has_quorum {
         tracing::warn!(
             "this backup was taken without a quorum, so it may be missing acknowledged writes"

@@ -1,7 +1,8 @@
 //! Sends a backup file to `raftctl snapshot save`.
 //!
 //! As in `raftd`, a node without a leader sends the state that it has, and marks the response so
-//! that `raftctl` warns about it. That may be the last chance to save the data of a broken group.
+//! that `raftctl` saves it under another name. That may be the last chance to save the data of a
+//! broken group.
 
 use std::sync::Arc;
 

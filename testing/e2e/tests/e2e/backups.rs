@@ -225,7 +225,7 @@ async fn what_cannot_be_restored_is_refused() {
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
 }
 
-/// The survivor of three members serves a backup, also after a restart, and `raftctl` warns.
+/// The survivor of three members serves a backup, also after a restart, which `raftctl` marks as stale.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_quorum_gives_a_backup() {
     // Cargo may have to build the program, which must not count against the timeout below.
@@ -242,14 +242,12 @@ async fn a_member_without_a_quorum_gives_a_backup() {
             save.args(["--endpoints", &cluster.url(0), "snapshot", "save"]).arg(&file);
             let output = save.output().await.unwrap();
             let printed = String::from_utf8(output.stderr).unwrap();
-            if output.status.success() && printed.contains("has no quorum") {
-                Ok(())
-            } else {
-                Err(printed)
-            }
+            if printed.contains("no quorum has confirmed") { Ok(()) } else { Err(printed) }
         })
         .await;
-        assert!(read_database(&std::fs::read(file).unwrap()).0.revision >= revision, "{name}");
+        let read = |at| std::fs::read(file.with_extension(format!("stale-{at}")));
+        let saved = read(revision + 1).or_else(|_| read(revision)).unwrap();
+        assert!(!file.exists() && read_database(&saved).0.revision >= revision, "{name}");
         cluster.kill(0).await;
         cluster.launch(0);
     }

@@ -60,6 +60,7 @@ mod self_operation;
 mod service;
 mod service_admin;
 mod service_backups;
+mod stale_snapshots;
 mod stop;
 mod switch_to_files;
 mod system_calls;
