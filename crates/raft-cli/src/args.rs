@@ -113,10 +113,10 @@ pub(crate) enum Command {
     Alarm(AlarmCommand),
     /// Defragment etcd members, or erase deleted values from raftd's snapshot files
     ///
-    /// raftd reclaims space automatically, so you don't need to defragment it regularly. If raftd
-    /// keeps large values in files (incremental snapshots), a deleted value can remain on disk
-    /// indefinitely. To erase such values, run compact and then `defrag --cluster`. The members
-    /// rewrite their files one at a time, and each has an hour unless you set --command-timeout.
+    /// raftd reclaims space automatically, so you don't need to defragment it regularly. However, a
+    /// deleted value can remain on disk indefinitely. To erase such values, run compact and then
+    /// `defrag --cluster`. The members rewrite their files one at a time, and each has an hour
+    /// unless you set --command-timeout.
     Defrag(DefragArgs),
     /// Downgrade an etcd cluster (to downgrade raftd, use raftd's --allow-downgrade flag)
     #[command(subcommand)]
@@ -138,7 +138,7 @@ pub(crate) enum Command {
     /// Save, verify, inspect, and restore snapshot files
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// List, verify, and export continuous backups
+    /// List, verify, export, and prune continuous backups
     #[command(subcommand)]
     Backup(BackupCommand),
     /// Copy all keys to another cluster, and keep copying changes

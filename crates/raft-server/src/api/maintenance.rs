@@ -1,4 +1,4 @@
-//! The Maintenance service: Status, backups, and what needs no work in a store like this one.
+//! The Maintenance service: status, alarms, `defrag`, hashes, and backups.
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb as pb;
@@ -9,8 +9,8 @@ use raft_api::tonic::{Request, Response, Status, async_trait};
 use raft_kv::{KeysHash, Large};
 use raft_runtime::{RoleName, SyncMode};
 
+use super::Api;
 use super::backup::{self, BackupFormat, BackupStream};
-use super::{Api, grpc_timeout};
 use crate::auth::{Caller, Opener};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION, PRODUCT_VERSION};
 use crate::member::corruption_check::{HASH_OF_IDS, hash};
@@ -22,7 +22,7 @@ impl Maintenance for Api {
 
     async fn status(
         &self,
-        _: Request<pb::StatusRequest>,
+        request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
         let member = &self.0;
         let status = member.raft.status_now().await.ok_or(EtcdError::Stopped)?;
@@ -76,6 +76,7 @@ impl Maintenance for Api {
         if let Some(Ok(text)) = member.raft.catch_up_progress().map(|it| it.to_string().parse()) {
             response.metadata_mut().insert(raft_api::CATCH_UP_HEADER, text);
         }
+        self.add_health(&request, response.metadata_mut()).await;
         Ok(response)
     }
 
@@ -103,19 +104,14 @@ impl Maintenance for Api {
 
     async fn defragment(
         &self,
-        request: Request<pb::DefragmentRequest>,
+        _: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        // The store frees memory by itself. The disk is freed by the next snapshot, for which only
-        // a full disk cannot wait. Deleted values could stay in their files for ever.
+        // The log is shortened by the next snapshot, for which only a full disk cannot wait.
         let raft = &self.0.raft;
         if !raft.metrics().has_disk_room() {
             raft.compact_log();
         }
-        if self.0.store.values().is_some() {
-            let limit = request.metadata().get("grpc-timeout");
-            let time_left = limit.map(|limit| grpc_timeout::read(limit.as_bytes())).transpose()?;
-            defrag::run_for_client(&self.0, time_left).await?;
-        }
+        defrag::run_for_client(&self.0).await?;
         // The answer of etcd has no header.
         Ok(Response::new(pb::DefragmentResponse { header: None }))
     }

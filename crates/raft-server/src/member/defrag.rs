@@ -1,10 +1,11 @@
-//! `defrag`: erases the deleted values from a member's value files.
+//! `defrag`: erases the deleted values from a member's snapshots and value files.
 //!
-//! A member normally rewrites a value file only when much of it is garbage, so a deleted secret can
-//! stay on disk indefinitely. `defrag` takes a snapshot and rewrites every file that has any
-//! garbage. It runs when a client asks for it, and by itself when the disk is nearly full.
+//! A quiet member takes no new snapshot, and a member normally rewrites a value file only when much
+//! of it is garbage, so a deleted secret can stay on disk indefinitely. `defrag` takes a snapshot,
+//! deletes the older ones, and rewrites every value file that has any garbage. It runs when a client
+//! asks for it, and by itself when a disk with value files is nearly full.
 
-pub(super) mod queue;
+pub(crate) mod queue;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,9 +20,6 @@ use crate::member::values::release;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A call returns this long before its deadline, so that the response arrives in time.
-const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
-
 const DEFRAG_RETRY: Duration = Duration::from_secs(10);
 const LONG_DEFRAG: Duration = Duration::from_secs(30);
 
@@ -31,31 +29,22 @@ const ROUNDS: u32 = 3;
 
 /// Handles a client's call, and returns when the deleted values are erased.
 ///
-/// The work continues in the background if the call ends first. A call with a deadline then
-/// succeeds, because maintenance jobs that were written for etcd only want the space back, and
-/// `etcdctl` allows just five seconds. A caller that needs to know the outcome, as `raftctl` does,
-/// sends no deadline.
-pub(crate) async fn run_for_client(
-    member: &Arc<Member>,
-    time_left: Option<Duration>,
-) -> Result<(), Status> {
+/// If the call ends first, for example because `etcdctl` allows just five seconds, the work
+/// continues in the background.
+pub(crate) async fn run_for_client(member: &Arc<Member>) -> Result<(), Status> {
     let own = Arc::clone(member);
     let erasing = tokio::spawn(async move {
         let _turn = own.value_files.defrag_queue.wait_for_turn(&own.raft).await;
         erase_deleted_values(Arc::clone(&own)).await
     });
-    let outcome = async {
-        // The work waits indefinitely for a quorum, so tell the caller if there is none.
-        member.log.linearizable().await?;
-        if erasing.await.unwrap_or(false) {
-            return Ok(());
-        }
-        Err(Status::failed_precondition(
-            "etcdserver: defrag could not erase all of the deleted values; see the member's log",
-        ))
-    };
-    let Some(time_left) = time_left else { return outcome.await };
-    timeout(time_left.saturating_sub(DEADLINE_MARGIN), outcome).await.unwrap_or(Ok(()))
+    // The work waits indefinitely for a quorum, so tell the caller if there is none.
+    member.log.linearizable().await?;
+    if erasing.await.unwrap_or(false) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(
+        "etcdserver: defrag could not erase all of the deleted values; see the member's log",
+    ))
 }
 
 /// Runs `defrag` once for each compaction while the disk is nearly full. Otherwise the older

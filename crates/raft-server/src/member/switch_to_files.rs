@@ -20,7 +20,6 @@ use tokio::time::{sleep, timeout};
 use crate::config::{Config, ValuePlacement};
 use crate::member::Member;
 use crate::member::defrag::defrag_full_disk;
-use crate::member::defrag::queue::respond_to_peers;
 use crate::member::fitness::lead_only_while_applying;
 use crate::member::marker::{Marker, VALUE_FILES};
 use crate::member::values::{self, on_thread};
@@ -61,7 +60,6 @@ pub(crate) async fn follow(member: Arc<Member>) {
         values::mend(Arc::clone(&member), Arc::clone(&values)),
         lead_only_while_applying(Arc::clone(&member), Arc::clone(&values)),
         defrag_full_disk(Arc::clone(&member)),
-        respond_to_peers(Arc::clone(&member)),
     );
 }
 

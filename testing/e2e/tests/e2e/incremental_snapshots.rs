@@ -176,9 +176,27 @@ async fn defrag_erases_a_deleted_value_from_the_files() {
     assert!(has(&value(7, 1)));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn defrag_erases_a_deleted_value_from_a_full_snapshot() {
+    let cluster = Cluster::with_members(1).await;
+    let client = cluster.client(0);
+    let is_stored = || {
+        let files = fs::read_dir(cluster.data_dir(0).join("snapshots")).unwrap().flatten();
+        let mut files = files.filter_map(|file| fs::read(file.path()).ok());
+        files.any(|file| String::from_utf8_lossy(&file).contains("open sesame"))
+    };
+    client.write("password", "open sesame").await.unwrap();
+    client.defragment(pb::DefragmentRequest {}).await.unwrap();
+    assert!(is_stored());
+    let revision = client.write("password", "changed").await.unwrap();
+    client.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    client.defragment(pb::DefragmentRequest {}).await.unwrap();
+    assert!(!is_stored());
+}
+
 /// A backup that nobody reads keeps the first member's `defrag` from finishing.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_defragment_in_turn_and_a_call_with_a_deadline_succeeds_meanwhile() {
+async fn members_defragment_in_turn_and_continue_after_their_calls_have_timed_out() {
     let cluster = filled(2).await;
     for key in 0..8 {
         cluster.client(0).write(&format!("long{key}"), &value(key, 0).repeat(12)).await.unwrap();
@@ -189,13 +207,19 @@ async fn members_defragment_in_turn_and_a_call_with_a_deadline_succeeds_meanwhil
     let defragment = async |member| {
         let mut client = MaintenanceClient::connect(cluster.url(member)).await.unwrap();
         let mut request = Request::new(pb::DefragmentRequest {});
-        request.set_timeout(Duration::from_secs(3));
+        request.set_timeout(Duration::from_secs(2));
         client.defragment(request).await
     };
     let from = [0, 1].map(|member| cluster.log(member).len());
-    eventually("a call succeeds", async || defragment(0).await).await;
-    eventually("a call succeeds", async || defragment(1).await).await;
-    cluster.log(1).wait_for(from[1], "defrag will start when the other members").await;
+    defragment(0).await.unwrap_err();
+    // The second member waits only if it learns that the first one has begun.
+    eventually("the second member waits", async || {
+        defragment(1).await.err().ok_or("the call has succeeded")?;
+        let lines = cluster.log(1).lines();
+        let waits = |line: &String| line.contains("defrag will start when the other members");
+        lines[from[1]..].iter().position(waits).ok_or("it hasn't said so")
+    })
+    .await;
     assert!(!cluster.log(1).lines()[from[1]..].iter().any(|line| line.contains("has erased")));
     drop((backup, suspended));
     for member in [0, 1] {
