@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raft_core::{
-    BlobId, Capture, EntryId, GroupId, Membership, SnapshotError, SnapshotMeta, SnapshotPart,
+    Blob, BlobId, Capture, EntryId, GroupId, Membership, SnapshotError, SnapshotMeta, SnapshotPart,
     SnapshotSource,
 };
 
@@ -122,8 +122,11 @@ impl SnapshotManager {
         let lost_blobs = LazyCell::new(|| self.lost_already(group));
         // Only a snapshot can free a full disk, so it must not depend on room for repairs. The
         // state machine writes its copies of these blobs when they fit.
-        let can_wait =
-            |id| self.blobs.is_held(group) && self.is_short_of_space() && lost_blobs.contains(&id);
+        let can_wait = |blob: &Blob| {
+            self.blobs.is_held(group)
+                && self.is_short_of_space()
+                && lost_blobs.contains(&(blob.id(), blob.since()))
+        };
         while let Some(part) = source.next_part()? {
             let blob = match part {
                 SnapshotPart::Blob(blob) => blob,
@@ -139,7 +142,7 @@ impl SnapshotManager {
             }
             list.push(data.offset(), &blob);
             let id = blob.id();
-            if !blobs.has(id) && !can_wait(id) {
+            if !blobs.has(id) && !can_wait(&blob) {
                 match read_blob(blob) {
                     Ok(bytes) => blobs.push(id, &bytes)?,
                     Err(_) if self.state().accepts_lost_blobs => {}
@@ -176,11 +179,14 @@ impl SnapshotManager {
         unreadable.into_values().next().map_or(Ok(()), Err)
     }
 
-    /// The blobs that the log's snapshot names and that have no intact copy. A new snapshot without
-    /// them loses nothing more, unless a later entry happens to contain the same bytes.
-    fn lost_already(&self, group: GroupId) -> BTreeSet<BlobId> {
+    /// The blobs that the log's snapshot names and that have no intact copy, each with its age. A
+    /// new snapshot without them loses nothing more. If a later entry has written the same bytes
+    /// again, the blob has another age, and the snapshot that replaces that entry must store it.
+    fn lost_already(&self, group: GroupId) -> BTreeSet<(BlobId, u64)> {
         let named = self.named_list(group);
-        named.iter().flat_map(|list| list.ids()).filter(|id| !self.blobs.has(group, *id)).collect()
+        let listed = named.iter().flat_map(|list| &list.blobs);
+        let lost = listed.filter(|listed| !self.blobs.has(group, listed.id));
+        lost.map(|listed| (listed.id, listed.since)).collect()
     }
 
     /// The blob list of the snapshot that the log names.

@@ -189,6 +189,23 @@ fn on_a_full_disk_a_snapshot_takes_no_room_for_repairs_but_stores_new_blobs() {
     assert!(node.find(0).is_none() && node.find(4).is_some());
 }
 
+/// The snapshot replaces the log entry, which has the only copy of the acknowledged write.
+#[test]
+fn on_a_full_disk_a_snapshot_stores_a_lost_blob_that_was_written_again() {
+    let node = Node::default();
+    let manager = node.start();
+    let store = manager.blob_store(GROUP, 0);
+    let _hold = store.hold();
+    record(&manager, 2, &[1]).unwrap();
+    node.0.remove(&node.find(1).unwrap().0).unwrap();
+    assert!(store.scrub(0).1.is_some());
+    manager.note_room(false);
+    let written_again = SnapshotPart::Blob(Blob::new(id(1), 3, || Ok(value(1))));
+    let mut source = SnapshotParts::new([Ok(written_again)].into_iter());
+    manager.build(GROUP, &capture(3), &mut source).unwrap();
+    assert!(node.find(1).is_some());
+}
+
 #[test]
 fn unreadable_blobs_are_counted_without_changing_a_file() {
     let node = Node::default();
