@@ -224,3 +224,16 @@ async fn new_hosts_restore_the_copies_of_discarded_groups() {
     assert_has_balance(&hosts[1], 8, 4).await;
     shut_down(hosts).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(deprecated, reason = "nothing else reads an exported catalog")]
+async fn new_hosts_learn_the_deleted_groups_from_an_exported_catalog() {
+    let (old, new) = (stored_hosts(), Stored::empty("127.0.16.{}:24608"));
+    let hosts = start_hosts(&new).await;
+    let catalog = std::fs::read(old.file("catalog")).unwrap();
+    hosts[0].import_catalog(catalog, new.members(3)).await.unwrap();
+    hosts[0].create_groups([3, 4, 11].map(GroupId::new), new.members(3)).await.unwrap();
+    running::<Shop>(&hosts[0], 11).await;
+    assert!(!hosts.iter().any(|host| has(host, 3) || has(host, 4)));
+    shut_down(hosts).await;
+}
