@@ -92,9 +92,7 @@ pub trait StateMachine: Send + 'static {
     /// callers receive any results.
     ///
     /// At this point, the state includes every entry up to `last`. If you keep your data on disk,
-    /// write the changes and `last` here in one transaction. You don't need to sync the
-    /// transaction, because the log is already durable unless you override
-    /// [`apply_when`](Self::apply_when).
+    /// save the changes in [`Durable::commit`], which the node calls next.
     ///
     /// # Errors
     ///
@@ -117,7 +115,7 @@ pub trait StateMachine: Send + 'static {
     ///
     /// Return [`ApplyWhen::Committed`] if your state lives in memory, so that a slow disk doesn't
     /// delay this node's callers. The node ignores that choice if you implement
-    /// [`durable`](Self::durable) or if [`applied`](Self::applied) returns an entry.
+    /// [`durable`](Self::durable).
     fn apply_when(&self) -> ApplyWhen {
         ApplyWhen::Durable
     }
@@ -142,14 +140,6 @@ pub trait StateMachine: Send + 'static {
     /// Return a [`SnapshotError`] if the bytes aren't a valid snapshot of this state machine.
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError>;
 
-    /// Returns the last entry that the state already includes.
-    ///
-    /// Implement this method if you keep your data on disk. The node calls it once at startup and
-    /// skips all entries up to and including the returned one.
-    fn applied(&self) -> EntryId {
-        EntryId::ZERO
-    }
-
     /// Returns a hash of the entire state, or `None` if you don't provide one.
     ///
     /// The simulator uses the hash to check that nodes have the same state at the same log index.
@@ -169,8 +159,8 @@ pub trait StateMachine: Send + 'static {
 
     /// Returns `Some(self)` if this state machine implements [`Durable`].
     ///
-    /// The node then finds its position in the records that it stores with your data, instead of
-    /// using [`applied`](Self::applied).
+    /// You must implement this method if your data survives a restart. Otherwise, the node assumes
+    /// that the state machine starts in its initial state, and applies the log's commands again.
     fn durable(&mut self) -> Option<&mut dyn Durable> {
         None
     }

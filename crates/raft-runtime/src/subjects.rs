@@ -99,6 +99,8 @@ pub mod topics {
 
 /// Connections between nodes: their settings, TLS, and the reasons for rejecting a peer.
 pub mod network {
+    #[doc(hidden)]
+    pub use raft_net::CallerCertificate;
     #[cfg(feature = "tls")]
     pub use raft_net::{
         CertificateName, Keyring, KeyringError, Socket, Tls, TlsError, TlsIdentity, TlsVersion,

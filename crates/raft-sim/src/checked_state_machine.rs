@@ -344,10 +344,6 @@ impl<M: StateMachine> StateMachine for CheckedStateMachine<M> {
         self.state_machine.restore(snapshot)
     }
 
-    fn applied(&self) -> EntryId {
-        self.state_machine.applied()
-    }
-
     fn digest(&self) -> Option<u64> {
         self.state_machine.digest()
     }

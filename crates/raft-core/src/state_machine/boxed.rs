@@ -48,10 +48,6 @@ impl StateMachine for Box<dyn StateMachine> {
         (**self).restore(snapshot)
     }
 
-    fn applied(&self) -> EntryId {
-        (**self).applied()
-    }
-
     fn digest(&self) -> Option<u64> {
         (**self).digest()
     }
