@@ -96,13 +96,13 @@ mod native {
 
     const FILE_SHARE_READ_AND_DELETE: u32 = 1 | 4;
 
-    /// The file inherits the permissions of its directory. A lock would keep even this process from
-    /// reading it by its name.
+    /// A lock would keep even this process from reading the file by its name.
     pub(crate) fn open_private(
         options: &mut OpenOptions,
         path: &std::path::Path,
     ) -> io::Result<File> {
-        options.share_mode(FILE_SHARE_READ_AND_DELETE).open(path)
+        let file = options.share_mode(FILE_SHARE_READ_AND_DELETE).open(path)?;
+        raft_storage::disk::make_private(path).map(|()| file)
     }
 
     pub(crate) fn exit_code(status: ExitStatus) -> Option<i32> {

@@ -60,9 +60,9 @@ mod native {
     const FILE_FLAG_BACKUP_SEMANTICS: u32 = 0x0200_0000;
     const ERROR_CRC: i32 = 23;
 
-    /// Files and folders inherit the permissions of their parent.
     pub(crate) fn create_file(path: &Path, _folder: &Path) -> io::Result<File> {
-        File::create_new(path)
+        let file = File::create_new(path)?;
+        raft_storage::disk::make_private(path).map(|()| file)
     }
 
     pub(crate) fn create_folder(path: &Path, _parent: &Path) -> io::Result<()> {
