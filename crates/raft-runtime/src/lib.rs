@@ -151,6 +151,8 @@ pub use bytes::Bytes;
 pub use raft_core::start;
 #[doc(inline)]
 pub use raft_core::{Founding, GroupId, NodeId, Outcome, RaftConfig, StateMachine};
+#[doc(hidden)]
+pub use raft_net::PortCheck;
 #[doc(inline)]
 pub use raft_net::{Loopback, TcpTransport};
 #[doc(inline)]

@@ -43,6 +43,18 @@ async fn a_new_node_gives_peers_time_to_reconnect_before_it_bootstraps() {
     node.shutdown().await;
 }
 
+#[test]
+fn a_node_whose_port_is_in_use_leaves_its_storage_blank() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let transport =
+        TcpTransport::new(TcpConfig::listening(taken.local_addr().unwrap().to_string()));
+    let directory = tempfile::tempdir().unwrap();
+    let open = || raft_runtime::FileStorage::open(directory.path()).unwrap();
+    let started = builder(alone(1), transport).storage(open()).start();
+    assert!(matches!(started, Err(StartError::Transport(_))), "{started:?}");
+    assert_eq!(open().identity(), None);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_default_delay_does_not_use_up_the_timeout_of_a_request() {
     let (transport, started_at) = (TcpTransport::new(TcpConfig::default()), Instant::now());

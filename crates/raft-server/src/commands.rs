@@ -8,6 +8,7 @@ pub mod check_config;
 pub(crate) mod data_dir;
 pub mod demo;
 pub mod dev;
+mod guard;
 pub mod huge_pages;
 pub mod local_cluster;
 mod owner;

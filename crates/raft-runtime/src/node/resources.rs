@@ -31,6 +31,7 @@ use crate::handle::raft::Raft;
 use crate::lock::Mutex;
 use crate::metrics::Metrics;
 use crate::node::builder::GroupSettings;
+use crate::node::directory::NodeDirectory;
 use crate::shared::admission::Admission;
 use crate::shared::group_state::{Health, Shared};
 use crate::shared::input_queue::InputQueue;
@@ -92,6 +93,8 @@ impl Resources {
         let system = |error: io::Error| StartError::System(error.to_string());
         registry.knowledge.read(&*storage)?;
         let inbox = Inbox::new(inbox, Arc::clone(&registry) as _);
+        let directory = NodeDirectory { registry: Arc::clone(&registry), me: opened.identity.peer };
+        transport.set_directory(Arc::new(directory));
         let executor = Executor::new(transport.home()).map_err(system)?;
         executor
             .enter(|| transport.start(opened.identity, inbox))

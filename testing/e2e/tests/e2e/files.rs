@@ -285,26 +285,6 @@ async fn a_second_process_on_a_data_directory_is_refused() {
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("w"));
 }
 
-/// etcd needs a directory `member`. A directory of version 0.1 has nothing of that name, or an
-/// empty directory that a script made.
-#[tokio::test(flavor = "multi_thread")]
-async fn every_start_leaves_a_file_that_stops_etcd() {
-    let mut cluster = Cluster::with_members(1).await;
-    cluster.client(0).write("k", "v").await.unwrap();
-    let member = cluster.data_dir(0).join("member");
-    for has_directory in [false, true] {
-        assert!(member.is_file());
-        cluster.kill(0).await;
-        fs::remove_file(&member).unwrap();
-        if has_directory {
-            fs::create_dir(&member).unwrap();
-        }
-        cluster.restart(0).await;
-    }
-    assert!(fs::read_to_string(&member).unwrap().contains("raftd"));
-    assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
-}
-
 /// etcd has served in a directory of version 0.1, so each of the two may have writes of its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_etcd_beside_that_of_raftd_is_refused_until_it_is_moved() {
@@ -312,7 +292,7 @@ async fn data_of_etcd_beside_that_of_raftd_is_refused_until_it_is_moved() {
     cluster.client(0).write("k", "v").await.unwrap();
     cluster.kill(0).await;
     let member = cluster.data_dir(0).join("member");
-    fs::remove_file(&member).unwrap();
+    fs::remove_dir_all(&member).unwrap();
     for name in ["snap", "wal"] {
         fs::create_dir_all(member.join(name)).unwrap();
         let printed = refusal(&cluster, 0).await;
@@ -320,6 +300,7 @@ async fn data_of_etcd_beside_that_of_raftd_is_refused_until_it_is_moved() {
         assert!(printed.contains(&format!("move {} out of", member.display())), "{printed}");
         fs::rename(&member, cluster.dir().join(name)).unwrap();
     }
+    fs::write(&member, "").unwrap();
     cluster.restart(0).await;
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
 }

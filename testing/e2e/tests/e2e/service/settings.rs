@@ -65,6 +65,10 @@ async fn a_mistake_is_explained_before_anything_is_written() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let flag = format!("--listen-monitoring={}", taken.local_addr().unwrap());
     assert!(printed(&service.run(1, &["serve", &flag]).await, 1).contains("(listen_monitoring)"));
+    for port in ["peers", "clients"] {
+        let flag = format!("--listen-{port}={}", taken.local_addr().unwrap());
+        assert!(printed(&service.run(1, &["serve", &flag]).await, 1).contains("already in use"));
+    }
     assert_eq!(fs::read_dir(service.dir()).unwrap().count(), 1, "only the settings exist");
 }
 
