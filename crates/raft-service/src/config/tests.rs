@@ -50,6 +50,7 @@ fn each_mistake_has_one_message() {
         ("backup_url = data/backups", "is inside data_dir"),
         ("backup_url = /backups\nbackup_interval = 0", "expected a time above zero"),
         ("backup_url = /backups\nbackup_recipients = key", "invalid backup_recipients"),
+        ("backup_url = /backups\nbackup_recipients =", "invalid backup_recipients: it's empty"),
         ("datadir = data", "a.conf:4: unknown setting datadir"),
     ] {
         let problems = problems(&format!("{ALONE}{line}"));

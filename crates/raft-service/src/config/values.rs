@@ -22,6 +22,11 @@ impl<'a> Values<'a> {
         self.settings.get(name).filter(|value| !value.is_empty())
     }
 
+    /// Returns whether a setting was given, even with an empty value.
+    pub(crate) fn is_given(&self, name: &str) -> bool {
+        self.settings.get(name).is_some()
+    }
+
     /// Parses a setting. If `parse` fails, this records a problem that says what was `expected`.
     pub(crate) fn parsed<T>(
         &mut self,

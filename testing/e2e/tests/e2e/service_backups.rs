@@ -48,7 +48,6 @@ async fn a_service_that_lost_every_disk_is_restored_from_its_automatic_backups()
     service.start(1, &[]);
     service.log(1).wait_for(0, "refusing to bootstrap").await;
     service.kill(1).await;
-    fs::remove_dir_all(service.data_dir(1)).unwrap();
 
     assert!(printed(&service.run(1, &["restore"]).await, 1).contains("same cluster ID"));
     service.configure("cluster = 8");
