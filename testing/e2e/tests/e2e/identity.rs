@@ -414,33 +414,30 @@ async fn members_restored_from_different_backups_refuse_each_other() {
     assert_eq!(count(&stray, "later").await, 0);
 }
 
-/// The other members show the message of the empty one, and so does its own page.
+/// The other members show the remedy for the empty one, and so does its own page.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_console_shows_the_trouble_of_a_member_that_serves_nothing() {
     let mut cluster = Cluster::with_members(3).await;
-    // The others need its client URL.
-    wait_for(&cluster.client(0), "all are announced", |shown| {
-        shown.members.iter().all(|member| !member.client_urls.is_empty())
+    wait_for(&cluster.client(0), "all disks are recorded", |shown| {
+        shown.members.iter().all(|member| !member.incarnation.is_empty())
     })
     .await;
     cluster.kill(2).await;
     cluster.wipe(2);
     cluster.launch(2);
     let id = format!("{:x}", cluster.member_id(2));
-    let view = eventually("another member shows the trouble", || async {
+    eventually("another member shows the trouble", || async {
         let answer = http(cluster.ports().client(0), "GET", "/console/state").await.unwrap();
         let state: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
-        let view = state["views"][&id].clone();
-        let is_shown = view["trouble"].as_str().is_some_and(|it| it.contains("member readmit"));
-        if is_shown { Ok(view) } else { Err(answer.body) }
+        let is_shown = state["health"]["members"][&id] == "not_serving";
+        if is_shown { Ok(()) } else { Err(answer.body) }
     })
     .await;
-    assert_eq!(view.as_object().unwrap().len(), 2, "it shows only its refusal: {view}");
 
     let Some(browser) = Browser::start().await else { return };
     browser.open(&format!("{}/console", cluster.url(0))).await;
     browser.shows("#headline", "n3 is not serving requests.").await;
-    browser.shows("#situation", "n3 reports: ").await;
+    browser.shows("#situation", "raftctl member readmit n3").await;
     browser.shows("#situation", "Tolerates no more failures.").await;
     assert!(!browser.text("#cluster").await.contains("nreachable"));
     browser.open(&format!("{}/console", cluster.url(2))).await;

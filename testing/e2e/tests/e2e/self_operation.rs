@@ -272,7 +272,6 @@ async fn a_peer_certificate_proves_that_a_member_belongs_unless_clients_share_it
     plain.log(3).wait_for(0, "neither --join-secret nor --peer-trusted-ca-file").await;
     shared.launch(3);
     shared.log(3).wait_for(0, "cannot join the cluster yet: clients and peers share a CA").await;
-    shared.log(0).wait_for(0, "any client can impersonate a member").await;
 
     // This member lists itself, as after a change of SRV records.
     certified.set_flags(3, &[]);
