@@ -53,9 +53,9 @@ const RETRIES_PER_FULL_PROBE: u64 = 8;
 impl GroupHost {
     /// Creates groups with the given members and starts them on every member.
     ///
-    /// You can call this method on any node. It waits without a timeout until it reaches all of
-    /// `members` and a majority of the cluster's nodes, so that two sides of a network partition
-    /// can't both use the same ID.
+    /// You can call this method on any node. Before it creates a group, it waits without a timeout
+    /// until it reaches all of `members` and a majority of the cluster's nodes, so that two sides
+    /// of a network partition can't both use the same ID.
     ///
     /// Creating many groups in one call is efficient, because hundreds of groups share one disk
     /// sync. The call returns before the groups have leaders, which they elect about two heartbeat
@@ -170,12 +170,7 @@ impl<'a> Creator<'a> {
             return Ok(());
         }
 
-        // A group may have moved away from all of its initial members.
-        let mut non_members = self.exchange_catalogs().await?;
-        non_members.retain(|node| !self.members.contains_key(node));
-        self.ask_once(Phase::Probe, groups, &non_members).await?;
-        groups.retain(|id| self.look_up(*id) != Creation::Ended);
-
+        self.ask_cluster(groups).await?;
         let silent = self.ask_members(Phase::Probe, groups, self.awaited, BTreeSet::new()).await?;
         if !silent.is_empty() {
             // A majority isn't enough for a group that an earlier call has already tried to create.
@@ -188,12 +183,12 @@ impl<'a> Creator<'a> {
         Ok(())
     }
 
-    /// Merges this node's catalog with those of the other nodes, and returns the nodes that
-    /// responded.
+    /// Exchanges catalogs with all nodes and probes them, because a group may have moved away from
+    /// its initial members. Removes the IDs that are in use or whose groups have been deleted.
     ///
-    /// The call needs a majority of the cluster. Two majorities overlap, so the call learns of the
-    /// IDs that other calls have reserved.
-    async fn exchange_catalogs(&mut self) -> Result<BTreeSet<NodeId>, OperationError> {
+    /// While any ID is left, this waits for a majority of the cluster. Two majorities overlap, so
+    /// the call learns of the IDs that other calls have reserved.
+    async fn ask_cluster(&mut self, groups: &mut Vec<GroupId>) -> Result<(), OperationError> {
         let mut retries: u64 = 0;
         loop {
             let mut others = self.nodes.exchange(&[]).await;
@@ -202,13 +197,19 @@ impl<'a> Creator<'a> {
                 .filter(|(_, has_responded)| **has_responded)
                 .map(|(node, _)| *node)
                 .collect();
+            self.ask_once(Phase::Probe, groups, &responders).await?;
+            groups.retain(|id| self.look_up(*id) != Creation::Ended);
+            if groups.is_empty() {
+                return Ok(());
+            }
+
             if self.awaited == Awaited::All {
                 // The call is going to wait for every member, so they all count as responding.
                 for (node, has_responded) in &mut others {
                     *has_responded |= self.members.contains_key(node);
                 }
             }
-            let Err(node) = self.nodes.check_majority(&others).await else { return Ok(responders) };
+            let Err(node) = self.nodes.check_majority(&others).await else { return Ok(()) };
             retries += 1;
             if retries >= RETRIES_BEFORE_WARNING && retries.is_power_of_two() {
                 tracing::warn!(

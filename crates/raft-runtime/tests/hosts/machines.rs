@@ -66,6 +66,25 @@ async fn nodes_that_have_left_all_groups_create_none_while_they_are_cut_off() {
     cluster.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeating_the_creation_of_existing_or_deleted_groups_needs_no_majority() {
+    let (mut cluster, [existing, deleted, other]) =
+        (Cluster::new(2, 1).await, [2, 3, 4].map(GroupId::new));
+    in_time(cluster[1].create_groups([existing, deleted], nodes(&[2]))).await.unwrap();
+    cluster.write(2, 2, "kept").await;
+    cluster.write(2, 3, "gone").await;
+    in_time(cluster[1].delete_group(deleted)).await.unwrap();
+    cluster.start(3).await;
+    cluster.start(4).await;
+    in_time(cluster[1].create_groups([other], nodes(&[3, 4]))).await.unwrap();
+    cluster.stop(3).await;
+    cluster.stop(4).await;
+
+    in_time(cluster[1].create_groups([existing, deleted], nodes(&[2]))).await.unwrap();
+    assert_eq!(cluster.read(2, 2).await, "kept");
+    cluster.end().await;
+}
+
 /// The address at which each node really is.
 type Addresses = Arc<Mutex<BTreeMap<NodeId, String>>>;
 
