@@ -66,12 +66,15 @@ impl Driver {
         if self.goal != Goal::Recover {
             return Vec::new();
         }
+        let planner = self.planner(survey);
         let is_stopped = |group: &Group| {
-            let runs = |node| {
-                let replica = group.replicas.get(&node);
-                replica.is_some_and(|replica| replica.runs() || replica.is_starting())
+            // A node that has lost its disk runs its replicas, but they can't elect a leader.
+            let votes = |node| {
+                let Some(replica) = group.replicas.get(&node) else { return false };
+                let has_vote = !planner.is_wiped(group, node) && !replica.health.lacks_vote;
+                has_vote && (replica.runs() || replica.is_starting())
             };
-            !group.membership.is_empty() && !group.membership.has_quorum(runs)
+            !group.membership.is_empty() && !group.membership.has_quorum(votes)
         };
         survey.groups.iter().filter(|(_, group)| is_stopped(group)).map(|(id, _)| *id).collect()
     }

@@ -315,6 +315,15 @@ fn a_recovery_fails_with_the_groups_whose_replicas_have_stopped() {
 }
 
 #[test]
+fn a_running_replica_without_a_vote_does_not_make_up_for_a_stopped_one() {
+    let mut cluster = Cluster::new();
+    cluster.replica(GROUP, 1).state = ReplicaState::Stopped;
+    cluster.replica(GROUP, 3).health.lacks_vote = true;
+    let stopped = Err(Failure::NotRunning(vec![GROUP]));
+    assert_eq!(cluster.result(&mut start(Goal::Recover, &[])), stopped);
+}
+
+#[test]
 fn an_operation_on_a_mistyped_node_fails() {
     let update = Goal::UpdateAddress { node: node(33), address: "new".into() };
     for goal in [Goal::Drain(node(33)), Goal::Readmit(node(33)), update] {
