@@ -150,7 +150,11 @@ fn release_log(link: &Path, target: &Path) -> io::Result<()> {
             "this member's log was in {from}, which is missing; mount or restore that directory"
         )
     } else if new.is_empty() && !old.is_empty() {
-        format!("this member's log is still in {from}; to copy it, run: cp -p {from}/*.wal {to}")
+        // A failed start removes the directory again. The copy gives it the owner of the log.
+        format!(
+            "this member's log is still in {from}; to copy it, run: mkdir -p {to} && cp -a \
+             {from}/. {to}"
+        )
     } else if !old.is_empty() && !are_copies(&old, &new)? {
         let (link, aside) = (quote_path(link), quote_path(&aside));
         format!(

@@ -52,8 +52,8 @@ async fn no_cluster_is_bootstrapped_directly_inside_or_above_a_data_directory() 
 }
 
 /// Starts the first member with these flags, checks that it fails for this reason, and that the
-/// directories and files of the cluster are still the same ones.
-async fn fails_without_a_trace(cluster: &Cluster, flags: &[String], reason: &str) {
+/// directories and files of the cluster are still the same ones. Returns its errors.
+async fn fails_without_a_trace(cluster: &Cluster, flags: &[String], reason: &str) -> String {
     let listed = || {
         let mut paths: Vec<_> = files(cluster.dir()).into_keys().collect();
         paths.push(fs::read_link(cluster.data_dir(0).join("wal")).unwrap_or_default());
@@ -64,6 +64,7 @@ async fn fails_without_a_trace(cluster: &Cluster, flags: &[String], reason: &str
     let errors = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.code() == Some(1) && errors.contains(reason), "{flags:?}: {errors}");
     assert_eq!(listed(), before, "{flags:?}");
+    errors
 }
 
 fn wal_dir(log: &Path) -> String {
@@ -98,10 +99,11 @@ async fn a_failed_first_start_leaves_nothing_behind() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_start_does_not_switch_to_a_new_log_directory() {
     let mut cluster = stopped(2).await;
-    let log = cluster.dir().join("copy");
-    let copied =
-        Command::new("cp").arg("-a").arg(cluster.data_dir(0).join("wal")).arg(&log).status();
-    assert!(copied.await.unwrap().success());
+    let log = cluster.dir().join("fast/log");
+    let errors = fails_without_a_trace(&cluster, &[wal_dir(&log)], "log is still in").await;
+    let remedy = errors.rsplit_once("run: ").unwrap().1.split(['"', '\n']).next().unwrap();
+    let copied = Command::new("sh").args(["-c", remedy]).status().await;
+    assert!(copied.unwrap().success(), "{remedy}");
     // The member notices only after it has opened its log that it may be a copy.
     let moved = ["--name=other", "--initial-advertise-peer-urls=http://127.0.0.1:1"];
     let flags = [wal_dir(&log), moved[0].to_owned(), moved[1].to_owned()];
