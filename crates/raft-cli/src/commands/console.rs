@@ -3,7 +3,9 @@
 //! A port that requires a client certificate is awkward to open in a browser. This command forwards
 //! the browser's requests with the credentials that `raftctl` already has. It forwards nothing but
 //! the console's paths, none of which changes the cluster. Like the port itself, it refuses
-//! requests from other websites.
+//! requests from other websites. It also refuses the other users of this machine.
+
+mod gate;
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -12,7 +14,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, SET_COOKIE};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
@@ -27,6 +29,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use self::gate::Gate;
 use crate::client::{Client, Connection};
 use crate::commands::lease::keep_alive::StopSignals;
 use crate::error::{CliError, Failure};
@@ -49,6 +52,9 @@ const CONNECTIONS_MAX: usize = 64;
 /// Matches the timeout of the page's own requests.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(10);
 
+const NO_KEY: &str =
+    "the key is missing or wrong; open the address with a key that `raftctl console` printed";
+
 /// Runs `console` until it's interrupted.
 pub(crate) async fn run(client: &Client, args: &ConsoleArgs) -> Result<Report, CliError> {
     let forwarder = Forwarder { client, connection: Mutex::default() };
@@ -58,12 +64,14 @@ pub(crate) async fn run(client: &Client, args: &ConsoleArgs) -> Result<Report, C
     let failed = |error| CliError::Console(format!("cannot listen on {wanted}: {error}"));
     let listener = TcpListener::bind(wanted).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
-    print_line(&format!("The console is at http://{address}/console (press Ctrl-C to stop)"))?;
+    let gate = Gate::new(address).map_err(failed)?;
+    print_line(&gate.directions())?;
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => {
-                connections.push(forwarder.serve(accepted.map_err(failed)?.0));
+                let (stream, peer) = accepted.map_err(failed)?;
+                connections.push(forwarder.serve(stream, peer, &gate));
             }
             Some(()) = connections.next() => {}
             () = stop.received() => return Ok(Report::default()),
@@ -105,9 +113,18 @@ impl Forwarder<'_> {
         Err(CliError::Console(format!("{endpoint}: {reason}")))
     }
 
-    async fn serve(&self, stream: TcpStream) {
+    async fn serve(&self, stream: TcpStream, peer: SocketAddr, gate: &Gate) {
+        let is_own = gate.is_own(peer);
         let service = service_fn(|request: Request<Incoming>| async move {
-            Ok::<_, Infallible>(self.respond(request.into_parts().0).await.map(Full::new))
+            let request = request.into_parts().0;
+            let cookie = gate.check_key(&request);
+            let mut response = if is_own || cookie.is_some() {
+                self.respond(request).await
+            } else {
+                error_response(StatusCode::FORBIDDEN, NO_KEY)
+            };
+            response.headers_mut().extend(cookie.map(|cookie| (SET_COOKIE, cookie)));
+            Ok::<_, Infallible>(response.map(Full::new))
         });
         let mut builder = http1::Builder::new();
         // The browser reports a broken connection itself.
