@@ -4,6 +4,7 @@ use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::process::{Child, Command, Output, Stdio};
 
+use raft_api::EtcdError;
 use raft_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_api::etcdserverpb::downgrade_request::DowngradeAction;
 use raft_api::etcdserverpb::request_op::Request;
@@ -15,7 +16,7 @@ use raft_api::v3electionpb::CampaignRequest;
 use raft_api::v3lockpb::LockRequest;
 use tokio::task::spawn_blocking;
 
-use crate::server::{Received, Server};
+use crate::server::{Fault, Received, Server};
 
 fn raftctl(endpoints: &str, words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftctl"));
@@ -156,6 +157,19 @@ async fn a_lock_is_held_while_a_command_runs_and_ends_with_its_exit_code() {
     let grant = Received::Grant(LeaseGrantRequest { ttl: 10, id: 0 });
     let revoke = Received::Revoke(LeaseRevokeRequest { id });
     assert_eq!(server.received(), [grant, Received::Lock(lock), revoke]);
+}
+
+#[tokio::test]
+async fn a_lock_that_was_lost_while_its_command_ran_is_a_failure() {
+    let server = Server::start().await;
+    let script = "trap 'exit 0' TERM; echo $$; while :; do sleep 0.05; done";
+    let lock = raftctl(&server.endpoint(), &["lock", "l", "--", "sh", "-c", script]);
+    let (holder, printed) = lines(lock, 1).await;
+    let _server = server.with_fault(Fault::Refuse(EtcdError::LeaseNotFound.into()));
+    assert!(Command::new("kill").args(["-TERM", &printed[0]]).status().unwrap().success());
+    let ended = spawn_blocking(move || holder.wait_with_output()).await.unwrap().unwrap();
+    assert_eq!(ended.status.code(), Some(1));
+    assert!(String::from_utf8(ended.stderr).unwrap().contains("expired or revoked"));
 }
 
 #[tokio::test]

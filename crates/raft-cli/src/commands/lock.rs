@@ -23,7 +23,8 @@ use crate::output::{Format, Report, print_response};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 COMMAND receives the lock's key in ETCD_LOCK_KEY and its revision in ETCD_LOCK_REV. When COMMAND
-finishes, raftctl releases the lock and exits with the same exit code.
+finishes, raftctl releases the lock and exits with the same exit code. If the lock was lost while
+COMMAND ran, the exit code is 1.
 
 Examples:
   raftctl lock backup ./backup.sh

@@ -3,6 +3,7 @@
 use core::cell::Cell;
 use std::pin::pin;
 
+use raft_api::EtcdError;
 use tokio::time::{Duration, sleep};
 use tonic::Status;
 
@@ -14,6 +15,7 @@ use crate::output::eprint_line;
 /// Does `work` with the id of a lease of `ttl` seconds, and revokes it afterwards.
 ///
 /// If the lease is lost, the work is cancelled, unless `is_unstoppable` is set: then it is awaited.
+/// Either way the result is an error, because someone else may have taken over meanwhile.
 pub(crate) async fn with_lease<T>(
     client: &Client,
     ttl: i64,
@@ -22,11 +24,13 @@ pub(crate) async fn with_lease<T>(
 ) -> Result<T, CliError> {
     let id = lease::grant(client, ttl, 0).await?.id;
     let mut work = pin!(work(id));
+    let mut doubt = None;
     let ended = tokio::select! {
         ended = &mut work => ended,
         Err(lost) = lease::keep(client, id, |_| Ok(true)) => {
             if is_unstoppable.get() {
                 eprint_line(format_args!("warning: {lost}"));
+                doubt = Some(lost);
                 work.await
             } else {
                 Err(lost)
@@ -34,8 +38,10 @@ pub(crate) async fn with_lease<T>(
         }
     };
     // Revoking deletes the keys of the lease. If it fails, the lease expires by itself.
-    _ = lease::revoke(client, id).await;
-    ended
+    let Err(error) = lease::revoke(client, id).await else { return ended };
+    let is_gone = error.status().and_then(EtcdError::from_status) == Some(EtcdError::LeaseNotFound);
+    let lost = if is_gone { Some(CliError::Expired { lease: id }) } else { doubt };
+    ended.and_then(|result| lost.map_or(Ok(result), Err))
 }
 
 /// Waits for the answer to a call that may be repeated, at one endpoint after the other.
