@@ -201,8 +201,10 @@ fn why_stale(
         );
     }
     // The cluster was wiped or restored, so the file may have the only copy of the later writes.
-    let same_cluster = earlier.filter(|old| old.header.cluster == new.header.cluster);
-    let newer = same_cluster.filter(|old| old.store_revision > new.store_revision)?;
+    // Revisions of different clusters can't be compared, but a wipe can also change the cluster ID.
+    let is_unused = new.store_revision <= 1;
+    let comparable = earlier.filter(|old| is_unused || old.header.cluster == new.header.cluster);
+    let newer = comparable.filter(|old| old.store_revision > new.store_revision)?;
     Some(format!(
         "the existing file has revision {}, but the cluster is back at {}; \
          move the file away if you restored or reset the cluster",

@@ -44,7 +44,10 @@ async fn a_snapshot_of_a_wiped_cluster_replaces_nothing() {
     cluster.kill(0).await;
     cluster.wipe(0);
     cluster.restart(0).await;
-    let error = save(&cluster, directory.path()).await.unwrap_err();
-    assert!(error.contains("saved backup.db.stale-1 instead"), "{error}");
-    assert!(fs::read(directory.path().join("backup.db")).unwrap() == good);
+    // The second cluster has another ID.
+    for empty in [cluster, Cluster::with_members(1).await] {
+        let error = save(&empty, directory.path()).await.unwrap_err();
+        assert!(error.contains("saved backup.db.stale-1 instead"), "{error}");
+        assert!(fs::read(directory.path().join("backup.db")).unwrap() == good);
+    }
 }
