@@ -1,5 +1,6 @@
 //! The variables `AWS_…`, and the rule that credentials go only to their own endpoint.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use object_store::ClientConfigKey;
@@ -48,10 +49,35 @@ pub(super) fn check(builder: &AmazonS3Builder) -> Result<Duration, String> {
             return Err(text.to_owned());
         }
     }
+    if std::env::var_os("AWS_CA_BUNDLE").is_some_and(|bundle| !bundle.is_empty()) {
+        require_tls(builder)?;
+    }
     let time = value(&Key::Client(ClientConfigKey::Timeout)).unwrap_or_default();
     // Version 0.2 ignored this variable, so a value that is meant for another program is no error.
     let time = humantime::parse_duration(&time).unwrap_or_default();
     Ok(time.clamp(Duration::from_secs(30), Duration::from_hours(1)))
+}
+
+/// Refuses endpoints that would put plaintext on the network. Loopback addresses are fine, because
+/// many machines set `AWS_CA_BUNDLE` for all of their programs.
+fn require_tls(builder: &AmazonS3Builder) -> Result<(), String> {
+    let is_local = |host: &str| {
+        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
+    };
+    let urls = [Key::Endpoint, Key::S3Endpoint, Key::StsEndpoint];
+    for uri in
+        urls.iter().filter_map(|key| builder.get_config_value(key)?.parse::<http::Uri>().ok())
+    {
+        let host = uri.host().unwrap_or_default();
+        if uri.scheme_str() == Some("http") && !is_local(host) {
+            return Err(format!(
+                "AWS_CA_BUNDLE is set, but the endpoint http://{host} doesn't use TLS; use an \
+                 https:// endpoint, or unset AWS_CA_BUNDLE"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Whether AWS itself serves S3 there. Customers own many other names in its domain.
@@ -133,6 +159,21 @@ mod tests {
             [(Key::Region, "eu 1"), (Key::Endpoint, "ftp://h"), (Key::Endpoint, "http://k@h")]
         {
             assert!(checked(&[key, other]).is_err(), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn with_a_bundle_no_plaintext_leaves_the_machine() {
+        for (url, is_allowed) in [
+            ("https://s3.example.org", true),
+            ("http://localhost:9000", true),
+            ("http://[::1]:9000", true),
+            ("http://s3.example.org", false),
+        ] {
+            for key in [Key::Endpoint, Key::S3Endpoint, Key::StsEndpoint] {
+                let builder = AmazonS3Builder::new().with_config(key, url);
+                assert_eq!(require_tls(&builder).is_ok(), is_allowed, "{key:?} {url}");
+            }
         }
     }
 
