@@ -627,6 +627,11 @@ impl LocalNode {
         if !self.advertised.is_empty() {
             return self.advertised.clone();
         }
+        self.listed_address()
+    }
+
+    /// This node's own address in the peer list; empty if unknown.
+    fn listed_address(&self) -> String {
         let peer_list = self.peer_list.read();
         peer_list.get(&self.me.peer.node).map(|listed| listed.address.clone()).unwrap_or_default()
     }

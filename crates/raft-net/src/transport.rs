@@ -199,6 +199,10 @@ pub trait Directory: Send + Sync {
 
     /// Whether no membership has recorded this node's disk, so that it can't know its cluster.
     fn is_newcomer(&self) -> bool;
+
+    /// Reports a refused caller that takes this node for its peer, and may be a member that was
+    /// added later. The operator can admit it by listing its name in `setting`.
+    fn handle_unknown_caller(&self, node: NodeId, address: &str, setting: &str);
 }
 
 /// The nodes that a transport connects to, with their addresses.

@@ -15,6 +15,9 @@
 //! A newcomer, whose disk no membership records yet, can't know who will call. It accepts any
 //! certificate that could be a node's, but serves no snapshots on that basis.
 //!
+//! A sole voter whose disk is a copy from before its group grew has nobody to ask. It refuses its
+//! later peers like any application, but the [`Directory`] learns of their calls.
+//!
 //! None of this applies if [`Tls`](crate::Tls) lists the allowed names or skips the check. Callers
 //! then have no [`CallerCertificate`].
 
@@ -178,7 +181,27 @@ impl LocalNode {
         if is_identified || self.is_vouched_for(node, certificate).await {
             return Ok(());
         }
+        let may_be_later_member = recorded.is_empty() && certificate.could_be_node;
+        if let Some(directory) = self.hooks.directory.get().filter(|_| may_be_later_member) {
+            directory.handle_unknown_caller(node, &hello.address, self.allowed_names_setting());
+        }
         Err(self.refusal(node, certificate, &recorded))
+    }
+
+    fn allowed_names_setting(&self) -> &'static str {
+        self.hooks.allowed_names_setting.unwrap_or("`allowed_names`")
+    }
+
+    /// The address for this node's hellos.
+    ///
+    /// Without [`TcpConfig::advertise`](super::TcpConfig::advertise), that's the IP address of the
+    /// listener. If our certificate lists only names, a newcomer would refuse us for announcing it.
+    pub(super) async fn announced(&self) -> String {
+        let advertised = self.advertised();
+        if self.config.advertise.is_none() && self.security.is_uncertified_at(&advertised).await {
+            return self.listed_address();
+        }
+        advertised
     }
 
     /// Whether a node for which we have no address is admitted without asking anyone.
@@ -293,7 +316,7 @@ impl LocalNode {
         recorded: &[String],
     ) -> Refusal {
         let own = self.me.peer.node;
-        let setting = self.hooks.allowed_names_setting.unwrap_or("`allowed_names`");
+        let setting = self.allowed_names_setting();
         let cause = match recorded.first() {
             Some(address) => format!(
                 "{certificate:?} is not valid for {address}, where {own} has {node}: add that host \

@@ -154,7 +154,7 @@ pub(super) async fn connect_for(
         identity: local.me,
         to,
         purpose,
-        address: local.advertised(),
+        address: local.announced().await,
         application_version: local.application_version.load(Ordering::Relaxed),
     };
     let limit = local.config.handshake_time_max;

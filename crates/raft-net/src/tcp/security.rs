@@ -151,6 +151,17 @@ impl TransportSecurity {
         None
     }
 
+    /// Whether peers check the host in our certificate, and it isn't valid for `address`.
+    pub(super) async fn is_uncertified_at(&self, address: &str) -> bool {
+        #[cfg(feature = "tls")]
+        if let Some(keyring) = self.outbound.as_ref().filter(|it| it.checks_peer_hosts()) {
+            let own = keyring.own_certificate().await;
+            return !CallerCertificate::new(&own, &own).fits_node_at(address);
+        }
+        let _ = (self, address);
+        false
+    }
+
     /// Does the TLS handshake of an outbound connection, if configured.
     pub(super) async fn dial(
         &self,

@@ -147,7 +147,8 @@ impl Keyring {
 
     /// Whether a caller's certificate has to identify it as a particular node.
     pub(crate) fn checks_peer_hosts(&self) -> bool {
-        self.tls.allowed_names.is_empty() && !self.tls.skips_peer_host_check
+        let Tls { trust, allowed_names, skips_peer_host_check, .. } = &self.tls;
+        *trust != Trust::Anybody && allowed_names.is_empty() && !skips_peer_host_check
     }
 
     /// The certificate that this side presents now.

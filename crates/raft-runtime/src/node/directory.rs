@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use raft_core::{NodeId, Peer};
+use raft_core::{EntryId, FatalError, NodeId, Peer, Status};
 use raft_net::Directory;
 
 use crate::driver::registry::Registry;
 use crate::driver::running::Running;
+use crate::shared::input::Input;
 
 /// The groups and the catalog of the node `me`.
 pub(super) struct NodeDirectory {
@@ -36,4 +37,35 @@ impl Directory for NodeDirectory {
         // A node with one group that doesn't run is starting or stopping, and may have data.
         (registry.is_host || !groups.is_empty()) && !groups.iter().any(has_our_disk)
     }
+
+    /// Stops a sole voter that is still waiting for calls from later members.
+    ///
+    /// Such a call would show that its disk is an old copy. We can't let this caller in to find
+    /// out, and we can't rule it out either. Once the voter has been elected, calls are only
+    /// refused, so that an application's certificate can't stop a running group.
+    fn handle_unknown_caller(&self, node: NodeId, address: &str, setting: &str) {
+        let Self { registry, me } = self;
+        let Some(config) = registry.knowledge.node.get().map(|local| &local.config) else { return };
+        // A host that knows other nodes hears of later ones through its catalog.
+        let knows_others = registry.knowledge.catalog.lock().nodes().any(|(it, _)| it != me.node);
+        if knows_others || !config.may_have_grown && config.healing.is_none() {
+            return;
+        }
+        for group in registry.running() {
+            if waits_alone(&group.shared.status.borrow()) {
+                group.inputs.push(Input::Halted(FatalError::new(format!(
+                    "refusing to lead alone: the unknown node {node} at {address:?} calls this one \
+                     as its peer, so this disk may be an old copy; list the peers' certificate \
+                     names in {setting}, or stop that node if it was removed"
+                ))));
+            }
+        }
+    }
+}
+
+/// Whether this replica has restarted as its group's only voter, and hasn't had a leader since.
+fn waits_alone(status: &Status) -> bool {
+    let Status { id, membership, counters, .. } = status;
+    let is_sole_voter = membership.is_voter(*id) && membership.has_quorum(|node| node == *id);
+    is_sole_voter && membership.id() != EntryId::ZERO && counters.leader_changes == 0
 }

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use raft_runtime::remote::{Action, Caller, Client, Listener, Queries};
 use raft_runtime::{
-    Consistency, GroupId, MemoryStorage, Protection, Raft, RaftConfig, RefusalCode, Replicated,
-    State, TcpConfig, TcpTransport, Tls, probe,
+    Consistency, FileStorage, GroupHost, GroupId, MemoryStorage, Protection, Raft, RaftConfig,
+    RefusalCode, Replicated, State, TcpConfig, TcpTransport, Tls, probe,
 };
 use raft_tests::{Ports, eventually};
 use rcgen::{
@@ -165,6 +166,80 @@ async fn an_unknown_node_is_accepted_only_by_a_node_that_is_no_member_yet() {
     .await;
     for node in [caller, empty, member] {
         node.raft().shutdown().await;
+    }
+}
+
+/// A certificate that is valid only for this host.
+fn for_host(root: &Authority, name: &str, host: &str) -> Tls {
+    let mut params = CertificateParams::new([host.to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, name);
+    root.sign(name, &params, root)
+}
+
+fn transport(listen: &str, tls: Tls) -> TcpTransport {
+    TcpTransport::new(TcpConfig {
+        protection: Protection::Tls(tls),
+        ..TcpConfig::listening(listen)
+    })
+}
+
+/// Node 1 can't tell whether node 2 is an application, or was added after its disk was copied.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_caller_stops_a_sole_voter_only_before_its_election() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::lease());
+    let root = Authority::new(dir.path(), "root", None);
+    let [first, second] = [0, 1].map(|it| format!("127.0.0.1:{}", ports.peer(it)));
+    let start_first = |mut config: RaftConfig| {
+        config.may_have_grown = true;
+        let node = Raft::builder(config).storage(FileStorage::open(dir.path().join("1")).unwrap());
+        let transport = transport(&first, for_host(&root, "first", "127.0.0.1"));
+        node.transport(transport).replicate(Counter::default()).unwrap()
+    };
+    let alone = RaftConfig::new(1, vec![]).with_addresses([(1, first.clone())]);
+    let member = start_first(alone.clone());
+    member.propose(1).await.unwrap();
+
+    let addresses = [(1, first.clone()), (2, second.replace("127.0.0.1", "localhost"))];
+    let caller = Raft::builder(RaftConfig::new(2, vec![1]).with_addresses(addresses))
+        .storage(MemoryStorage::new())
+        .transport(transport(&second, for_host(&root, "second", "localhost")))
+        .replicate(Counter::default())
+        .unwrap();
+    eventually("node 1 refuses the caller", async || {
+        let peers = caller.raft().metrics().network().peers;
+        peers.into_values().find_map(|peer| peer.refused_by).ok_or("it has not")
+    })
+    .await;
+    member.propose(1).await.unwrap();
+    member.raft().shutdown().await;
+    drop(member);
+
+    let wait = Duration::from_mins(5);
+    let member = start_first(alone.with_election_timeout(wait, 2 * wait));
+    let reason = eventually("node 1 stops", async || member.raft().stop_reason().ok_or("it runs"));
+    let reason = reason.await;
+    assert!(reason.contains("this disk may be an old copy"), "{reason}");
+    caller.raft().shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_hosts_that_listen_at_an_ip_address_can_have_certificates_for_names() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::lease());
+    let root = Authority::new(dir.path(), "root", None);
+    let members = [(1, ports.peer(0)), (2, ports.peer(1))];
+    let mut hosts = Vec::new();
+    for (id, port) in members {
+        let tls = for_host(&root, &format!("n{id}"), "localhost");
+        let host = GroupHost::builder(RaftConfig::join_at(id, format!("localhost:{port}")))
+            .storage(MemoryStorage::new())
+            .transport(transport(&format!("127.0.0.1:{port}"), tls));
+        hosts.push(host.replicate_groups(|_| Counter::default()).await.unwrap());
+    }
+    let members = members.map(|(id, port)| (id, format!("localhost:{port}")));
+    let created = hosts[0].create_groups([GroupId::new(1)], members);
+    tokio::time::timeout(raft_tests::TIMEOUT, created).await.unwrap().unwrap();
+    for host in hosts {
+        host.shutdown().await;
     }
 }
 
