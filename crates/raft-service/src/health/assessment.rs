@@ -103,11 +103,8 @@ pub(super) fn assess(facts: &Facts) -> Health {
     // Nothing is known about the links of a voter that this member can't ask.
     healthy.retain(|node| *node == facts.me || facts.reports[&facts.me].reaches(*node));
     let has_quorum = matches!(quorum, Quorum::Led(_));
-    let failures_tolerated = if has_quorum {
-        spare_voters(membership, &fully_linked(healthy, &broken_links))
-    } else {
-        0
-    };
+    let failures_tolerated =
+        if has_quorum { facts.spare_voters(&fully_linked(healthy, &broken_links)) } else { 0 };
     let findings = Findings { facts, quorum, states, broken_links };
     let conditions = conditions(&findings);
     Health {
@@ -195,6 +192,20 @@ impl Facts {
         let pairs = nodes.iter().flat_map(|one| nodes.range(..one).map(|other| (*other, *one)));
         pairs.filter(|&(one, other)| misses(one, other) || misses(other, one)).collect()
     }
+
+    /// How many of the `healthy` voters may fail before either half of a joint membership loses its
+    /// quorum, or its last voter that would accept writes as the leader.
+    fn spare_voters(&self, healthy: &BTreeSet<NodeId>) -> u64 {
+        let can_lead = |node: &&NodeId| self.reports.get(node).is_none_or(Report::can_lead);
+        let spare = |voters: &BTreeSet<NodeId>| {
+            let left = || voters.intersection(healthy);
+            let beyond_quorum = left().count().saturating_sub(voters.len() / 2 + 1);
+            beyond_quorum.min(left().filter(can_lead).count().saturating_sub(1))
+        };
+        let halves = [self.membership.voters(), self.membership.outgoing()];
+        let spares = halves.into_iter().filter(|half| !half.is_empty()).map(spare);
+        spares.min().unwrap_or_default() as u64
+    }
 }
 
 impl State {
@@ -217,15 +228,4 @@ fn fully_linked(
         let Some(worst) = worst else { return nodes };
         nodes.remove(worst);
     }
-}
-
-/// How many of the `healthy` voters may fail before either half of a joint membership loses its
-/// quorum.
-fn spare_voters(membership: &Membership, healthy: &BTreeSet<NodeId>) -> u64 {
-    let spare = |voters: &BTreeSet<NodeId>| {
-        voters.intersection(healthy).count().saturating_sub(voters.len() / 2 + 1)
-    };
-    let halves = [membership.voters(), membership.outgoing()];
-    let spares = halves.into_iter().filter(|half| !half.is_empty()).map(spare);
-    spares.min().unwrap_or_default() as u64
 }

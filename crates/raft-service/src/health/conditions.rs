@@ -125,6 +125,8 @@ fn of_quorum(findings: &Findings<'_>) -> Option<Condition> {
     let message = match findings.quorum {
         Quorum::Led(_) => return None,
         Quorum::Stalled(_) => writes_stalled(&voters(|state| state != State::Healthy)),
+        // The member's own message says why it follows no leader, and the network isn't to blame.
+        Quorum::LedElsewhere(_) if facts.reports[&facts.me].trouble.is_some() => return None,
         Quorum::LedElsewhere(leader) => format!(
             "{} isn't following the leader, {}, so ask another member about the cluster; \
              {CHECK_LINK}",

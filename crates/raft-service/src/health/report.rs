@@ -4,7 +4,7 @@
 //! exchange only one kind of message. Version 0.4 sends only some of the fields.
 
 use raft_runtime::monitoring::CatchUpStep;
-use raft_runtime::{EntryId, NodeId, Raft};
+use raft_runtime::{EntryId, NodeId, Raft, Trouble};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -79,10 +79,11 @@ impl Report {
             let meant = all.filter(|(_, it)| (it.match_index.get() > 0) == has_responded);
             meant.map(|(node, _)| hexadecimal(*node)).collect()
         };
+        let is_empty = status.last == EntryId::ZERO;
         Self {
             term: raft.term().get(),
             // An empty node may hear a leader, but it has yet to learn anything from it.
-            leader: raft.leader().filter(|_| status.last != EntryId::ZERO).map(hexadecimal),
+            leader: raft.leader().filter(|_| !is_empty).map(hexadecimal),
             connected: connected.map(|(node, _)| hexadecimal(*node)).collect(),
             silent: out_of_contact(true),
             unheard: out_of_contact(false),
@@ -92,6 +93,7 @@ impl Report {
                 total: progress.total,
                 is_snapshot: progress.step != CatchUpStep::Entries,
             }),
+            trouble: exclusion(&raft.troubles(), raft.id(), is_empty),
             has_room: Some(measured.has_disk_room()),
             ..Self::default()
         }
@@ -110,4 +112,15 @@ impl Report {
     pub(super) fn follows(&self, node: NodeId) -> bool {
         self.leader == Some(hexadecimal(node))
     }
+
+    /// Whether the member would accept writes as the leader. It can vote either way.
+    pub(super) fn can_lead(&self) -> bool {
+        self.has_room != Some(false) && !self.is_corrupt
+    }
+}
+
+/// Describes the health condition that keeps the node `me` out of its group, if there is one.
+pub(super) fn exclusion(troubles: &[Trouble], me: NodeId, is_empty: bool) -> Option<String> {
+    let excludes = |trouble: &&Trouble| trouble.node().map_or(is_empty, |node| node == me);
+    troubles.iter().find(excludes).map(ToString::to_string)
 }

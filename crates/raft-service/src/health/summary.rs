@@ -46,8 +46,11 @@ impl Summary {
             |severity, kind| conditions.iter().any(|it| (it.severity, it.kind) == (severity, kind));
         let nearly_full = has(Severity::Warning, Kind::Quota).then(|| NEARLY_FULL.to_owned());
         let wait = [in_state(findings, State::CatchingUp, "catching up"), nearly_full];
-        let is_blocked =
-            has(Severity::Critical, Kind::Alarm) || has(Severity::Critical, Kind::Quota);
+        let is_leader_full = matches!(findings.quorum, Quorum::Led(leader)
+            if facts.reports.get(&leader).is_some_and(|it| it.has_room == Some(false)));
+        let is_blocked = is_leader_full
+            || has(Severity::Critical, Kind::Alarm)
+            || has(Severity::Critical, Kind::Quota);
         let trouble = [
             is_blocked.then(|| "Writes are blocked.".to_owned()),
             in_state(findings, State::Unreachable, "unreachable"),

@@ -1,9 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_runtime::{Change, EntryId, Member, Membership, NodeId};
+use raft_runtime::{Change, EntryId, Member, Membership, NodeId, Trouble};
 use serde_json::{Value, json};
 
 use super::assessment::{Facts, assess};
+use super::report::exclusion;
 use super::{Report, is_quorum_cut_off};
 
 fn node(id: u64) -> NodeId {
@@ -147,6 +148,38 @@ fn a_connected_member_does_not_count_unless_it_takes_part() {
         assert_eq!((health.has_quorum, health.failures_tolerated), (true, 0), "{health}");
         assert_eq!(health.conditions[0].members, ["2"], "{health}");
     }
+}
+
+#[test]
+fn the_last_voter_that_accepts_writes_as_the_leader_cannot_be_spared() {
+    for unfit in [json!({ "has_room": false }), json!({ "is_corrupt": true })] {
+        let mut facts = with_view(&unfit);
+        assert_eq!(assess(&facts).failures_tolerated, 1, "{unfit}");
+        facts.reports.get_mut(&node(3)).unwrap().has_room = Some(false);
+        assert_eq!(assess(&facts).failures_tolerated, 0, "{unfit}");
+        assert!(!summary(&facts).contains("Writes are blocked."));
+        facts.reports.get_mut(&node(1)).unwrap().has_room = Some(false);
+        assert!(summary(&facts).contains("Writes are blocked."));
+    }
+}
+
+#[test]
+fn a_member_that_is_kept_out_blames_neither_the_network_nor_an_election() {
+    let own_view = |cuts, trouble, is_empty| {
+        let mut facts = facts(2, 3, cuts);
+        let own = facts.reports.get_mut(&node(2)).unwrap();
+        own.trouble = exclusion(&[trouble], node(2), is_empty);
+        assess(&facts)
+    };
+    let wiped = || Trouble::NotAdmitted { holder: node(1) };
+    for health in
+        [own_view(&[], wiped(), true), own_view(&[], Trouble::SetBack { node: node(2) }, false)]
+    {
+        let [condition] = &health.conditions[..] else { panic!("{health:?}") };
+        assert!(condition.cause.starts_with("n2 reports:"), "{condition}");
+    }
+    assert!(own_view(&[(1, 2), (1, 3)], wiped(), true).to_string().starts_with("No quorum."));
+    assert!(own_view(&[], Trouble::SetBack { node: node(3) }, false).has_quorum);
 }
 
 #[test]
