@@ -23,7 +23,7 @@ use crate::commands::endpoint::{StatusArgs, common_server, request_statuses};
 use crate::error::CliError;
 use crate::output::quote::escaped;
 use crate::output::responses::{ClusterHealth, EndpointStatus, ForService, Identity, Statuses};
-use crate::output::{Format, Report};
+use crate::output::{Format, Report, eprint_line};
 
 /// The time limit for each extra request. The status is more urgent than these details.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
@@ -36,7 +36,11 @@ pub(crate) async fn run(
 ) -> Result<Report, CliError> {
     let mut metadata = MetadataMap::new();
     metadata.insert(HEALTH_HEADER, MetadataValue::from_static("true"));
-    let (responses, problems) = request_statuses(client, args, &metadata).await?;
+    let result = request_statuses(client, args, &metadata).await;
+    if !result.as_ref().is_ok_and(|(responses, _)| !responses.is_empty()) {
+        print_outages(client).await;
+    }
+    let (responses, problems) = result?;
     let server = common_server(&responses);
     let unidentified = responses.iter().filter(|(_, response)| identity_in(response).is_none());
     let unidentified = unidentified.map(|(endpoint, _)| endpoint.clone()).collect();
@@ -52,6 +56,25 @@ pub(crate) async fn run(
         Report::with_problems(&ForService::statuses(&statuses, server), format, problems);
     report.notes.extend(notes(&statuses.0).iter().map(|note| escaped(note.as_bytes())));
     Ok(report)
+}
+
+/// Prints what the endpoints tell anybody about a lost quorum. Nobody can log in during such an
+/// outage, so a cluster with authentication may give no status when it's needed most.
+async fn print_outages(client: &Client) {
+    let client = client.with_default_timeout(LOOKUP_TIME_MAX);
+    for asked in client.each(|to: Connection| to.page("/console/health")).await {
+        let page = asked.result.ok().and_then(|page| serde_json::from_slice::<Value>(&page).ok());
+        let outage = &page.unwrap_or_default()["outage"];
+        let Some(conditions) = outage["conditions"].as_array() else { continue };
+        let text = |value: &Value| escaped(value.as_str().unwrap_or_default().as_bytes());
+        let parts = ["head", "trouble", "outlook"].map(|part| text(&outage["summary"][part]));
+        let summary: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+        eprint_line(format_args!("{}: {}", asked.endpoint, summary.join(" ")));
+        for condition in conditions {
+            let (cause, remedy) = (text(&condition["cause"]), text(&condition["remedy"]));
+            eprint_line(format_args!("warning: {cause}; {remedy}"));
+        }
+    }
 }
 
 /// Returns the summary and the warnings. What several members agree on appears only once.
