@@ -1,8 +1,8 @@
 //! Decides which backups the leader deletes.
 //!
 //! **A backup is kept for the retention that it was written with.** Each full backup's seal records
-//! that retention, so the leader's own settings don't matter, and it makes no difference whether
-//! the leader belongs to the original cluster or to a clone.
+//! that retention, so the leader's own settings can only extend it, and it makes no difference
+//! whether the leader belongs to the original cluster or to a clone.
 //!
 //! The verified full backups divide a series into *periods*. A period has expired when the
 //! retentions of the full backups at both of its ends say so, because either writer may have
@@ -33,9 +33,11 @@ pub(super) struct Pruning {
     reported_until: u64,
 }
 
-/// A backup without a seal records no retention. It's kept for the default of every release, and
-/// for at least as long as our own backups.
-const UNRECORDED: SealedRetention = SealedRetention { count: 0, age_millis: 72 * 3_600_000 };
+/// The default age limit of every release.
+const DEFAULT_AGE_MILLIS: u64 = 72 * 3_600_000;
+
+/// What we assume for a backup without a seal, which records no retention.
+const UNRECORDED: SealedRetention = SealedRetention { count: 0, age_millis: DEFAULT_AGE_MILLIS };
 
 /// A verified full backup, which ends one period and starts the next.
 #[derive(Clone, Copy, Debug)]
@@ -90,10 +92,11 @@ impl Keeper {
         let Some(first) = fulls.first().filter(|full| full.index() < end) else { return true };
         let is_recorded =
             fulls.iter().any(|full| full.index() == first.index() && full.seal.is_some());
+        let assumed = (!is_recorded).then_some(UNRECORDED);
+        // An operator who raises the retention expects the existing backups to stay.
         let own = SealedRetention::from(self.schedule.retention);
-        let assumed = if is_recorded { &[][..] } else { &[UNRECORDED, own] };
         let recorded = fulls.iter().filter_map(|full| Some(full.seal?.retention));
-        recorded.chain(assumed.iter().copied()).all(|retention| has_run_out(retention, later))
+        recorded.chain(assumed).chain([own]).all(|retention| has_run_out(retention, later))
     }
 
     /// Tells the operator if expired periods stay because an older period has a longer retention.
@@ -125,10 +128,15 @@ impl Keeper {
 /// Whether a retention allows deleting a period that ends at the first of the `later` boundaries.
 fn has_run_out(retention: SealedRetention, later: &[Boundary]) -> bool {
     let is_too_old = retention.age_millis > 0 && later[0].age > retention.age_millis;
-    // Backups with other settings may be a clone's, which must not push out the original's.
-    let successors = later
-        .iter()
-        .filter(|boundary| boundary.file.seal.is_some_and(|seal| seal.retention == retention));
+    // Backups with a lower count or another age may be a clone's, which must not push out the
+    // original's. But they have to count eventually, or a changed count could stop all pruning.
+    let is_alike = |other: SealedRetention| {
+        other.age_millis == retention.age_millis && other.count >= retention.count
+    };
+    let is_recent = later[0].age <= DEFAULT_AGE_MILLIS;
+    let successors = later.iter().filter(|boundary| {
+        !is_recent || boundary.file.seal.is_some_and(|seal| is_alike(seal.retention))
+    });
     is_too_old || (retention.count > 0 && successors.count() as u64 >= retention.count)
 }
 

@@ -77,6 +77,29 @@ fn backups_with_another_retention_do_not_use_up_a_count() {
 }
 
 #[test]
+fn backups_do_not_pile_up_forever_after_a_change_of_the_count() {
+    for (count, oldest_at_first, oldest_later) in [(1, 0, 5), (4, 2, 2)] {
+        let mut member = with_retention(&mut leader("a", keep(3, 0)), keep(count, 0));
+        member.write("wxyz", 10);
+        for (hours, oldest) in [(71, oldest_at_first), (2, oldest_later)] {
+            member.facts.now += hours * 3_600_000;
+            member.facts.clock += hours * 3_600_000;
+            member.pass(1);
+            assert_eq!(member.fulls(), (oldest..=5).collect::<Vec<_>>());
+        }
+    }
+}
+
+#[test]
+fn a_longer_retention_keeps_the_existing_backups_too() {
+    let mut member = with_retention(&mut leader("ab", keep(0, 30)), keep(0, 100));
+    member.pass(60);
+    assert_eq!(member.fulls(), [0, 1, 2]);
+    member.pass(45);
+    assert_eq!(member.fulls(), [2]);
+}
+
+#[test]
 fn a_longer_retention_covers_the_very_next_write() {
     let mut member = Member::new(3600, keep(0, 1));
     member.write("a", 3);
