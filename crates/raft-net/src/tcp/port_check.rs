@@ -76,7 +76,33 @@ fn bind(address: SocketAddr) -> io::Result<()> {
 }
 
 fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
-    let has_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
-    let share_host = one.ip() == other.ip() || (has_wildcard && one.is_ipv4() == other.is_ipv4());
+    let share_host = one.ip() == other.ip() || covers(one, other) || covers(other, one);
     one.port() != 0 && one.port() == other.port() && share_host
+}
+
+/// Whether `wide` is a wildcard that includes `narrow`. On most systems, `[::]` includes IPv4.
+fn covers(wide: SocketAddr, narrow: SocketAddr) -> bool {
+    let is_dual_stack = || {
+        let socket = Socket::new(Domain::IPV6, Type::STREAM, None);
+        socket.and_then(|socket| socket.only_v6()).is_ok_and(|only_v6| !only_v6)
+    };
+    let has_family = || wide.is_ipv4() == narrow.is_ipv4() || wide.is_ipv6() && is_dual_stack();
+    wide.ip().is_unspecified() && has_family()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_wildcard_overlaps_the_addresses_that_it_keeps_from_being_bound() {
+        // A machine without IPv6 has only the second wildcard.
+        for listener in ["[::]:0", "0.0.0.0:0"].into_iter().flat_map(TcpListener::bind) {
+            let wide = listener.local_addr().unwrap();
+            let narrow = SocketAddr::from(([127, 0, 0, 1], wide.port()));
+            assert!(bind(narrow).is_ok() || overlap(wide, narrow), "{wide}");
+        }
+    }
 }
