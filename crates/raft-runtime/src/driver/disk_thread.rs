@@ -107,8 +107,8 @@ const SPACE_CHECK_BYTES: u64 = 256 << 10;
 /// The time for which consecutive uses of the storage may delay the next write.
 const USES_TIME: Duration = Duration::from_millis(1);
 
-/// The wait of a thread without work; it is long, so that idle wake-ups cost nothing.
-const IDLE: Duration = Duration::from_hours(1);
+/// How often a node without writes checks its free space, because other programs can use it up.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Disk {
     pub(crate) fn start(
@@ -330,7 +330,7 @@ impl Worker {
             match self.run_batch(&mut jobs) {
                 Ok((true, due)) => {
                     self.report_damage();
-                    wait = due.unwrap_or(IDLE).min(self.check_free_space());
+                    wait = due.unwrap_or(Duration::MAX).min(self.check_free_space());
                 }
                 Ok((false, _)) => break,
                 Err(error) => {
@@ -405,7 +405,7 @@ impl Worker {
         }
         if has_room {
             self.shortage = None;
-            return IDLE;
+            return IDLE_CHECK_INTERVAL;
         }
         self.compact_if_due(now, written);
         FULL_CHECK_INTERVAL

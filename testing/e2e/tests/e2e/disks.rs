@@ -110,6 +110,15 @@ async fn until_nine_values_are_left(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_idle_member_notices_that_another_program_has_filled_its_disk() {
+    let Some(disk) = VolatileDisk::mount() else { return };
+    let disks = vec![disk.path().to_owned()];
+    let cluster = Cluster::start(Settings { members: 1, disks, ..Settings::default() }).await;
+    disk.set_free_bytes(100 << 20);
+    cluster.log(0).wait_for(0, "the disk is nearly full").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn on_a_full_disk_a_compaction_frees_even_one_value_from_its_file() {
     let Some((disk, cluster)) = with_a_file_of_values().await else { return };
     let client = cluster.client(0);
@@ -124,7 +133,6 @@ async fn a_full_disk_frees_compacted_values_once_it_has_room_to_copy_their_file(
     let Some((disk, cluster)) = with_a_file_of_values().await else { return };
     compact_one_value(&cluster.client(0)).await;
     disk.set_free_bytes(50_000);
-    // A member looks at its disk when it writes.
     until_refused("the disk is full", async || cluster.client(0).put(put("k", "v")).await).await;
     cluster.log(0).wait_for(0, "could not erase all of the deleted values").await;
     disk.set_free_bytes(100 << 20);
