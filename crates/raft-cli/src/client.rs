@@ -117,6 +117,11 @@ impl Client {
         Self { endpoints, ..self.clone() }
     }
 
+    /// Returns a copy of this client that doesn't log in.
+    pub(crate) fn without_user(&self) -> Self {
+        Self { user: None, ..self.clone() }
+    }
+
     /// Returns a copy of this client with another time limit, unless the user has given one.
     pub(crate) fn with_default_timeout(&self, timeout: Duration) -> Self {
         Self { command_timeout: self.time_limit().unwrap_or(timeout), ..self.clone() }

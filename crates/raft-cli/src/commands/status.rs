@@ -61,7 +61,7 @@ pub(crate) async fn run(
 /// Prints what the endpoints tell anybody about a lost quorum. Nobody can log in during such an
 /// outage, so a cluster with authentication may give no status when it's needed most.
 async fn print_outages(client: &Client) {
-    let client = client.with_default_timeout(LOOKUP_TIME_MAX);
+    let client = client.without_user().with_default_timeout(LOOKUP_TIME_MAX);
     for asked in client.each(|to: Connection| to.page("/console/health")).await {
         let page = asked.result.ok().and_then(|page| serde_json::from_slice::<Value>(&page).ok());
         let outage = &page.unwrap_or_default()["outage"];

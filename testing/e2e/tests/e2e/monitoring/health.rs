@@ -68,9 +68,10 @@ async fn all_sources_agree_during_a_partition_and_a_rolling_restart_with_authent
     let public = console(&cluster, 2, "/console/health", "").await["outage"].to_string();
     assert!(public.contains("quorum-loss.md"), "{public}");
     assert!(!public.contains("n1") && !public.contains("127.0.0.1"), "{public}");
-    eventually("raftctl reports the outage to a caller who isn't logged in", || async {
+    eventually("raftctl reports the outage to a caller who can't log in", || async {
         let mut command = Command::new(raftctl());
         command.args(["status", "--command-timeout=1s", "--endpoints", &cluster.url(2)]);
+        command.arg("--user=root:top");
         let notes = String::from_utf8(command.output().await.unwrap().stderr).unwrap();
         let is_told = notes.contains("No quorum.") && notes.contains("quorum-loss.md");
         if is_told { Ok(()) } else { Err(notes) }
