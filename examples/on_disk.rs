@@ -100,9 +100,11 @@ impl StateMachine for OnDisk {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let machine = OnDisk::open("on-disk.redb")?;
+    println!("runs on disk before the node starts: {}", machine.query(b"runs").len());
     let node = Raft::builder(RaftConfig::new(1, vec![]))
         .storage(FileStorage::open("on-disk-log")?)
-        .state_machine(OnDisk::open("on-disk.redb")?)
+        .state_machine(machine)
         .transport(Loopback::network().join())
         .start()?;
     let runs = node.read(Consistency::Linearizable, "runs").await?;

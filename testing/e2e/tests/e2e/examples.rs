@@ -27,7 +27,7 @@ async fn examples_in_one_process_run_to_their_end() {
     assert_eq!(locks.last().unwrap(), "Cy has token Some(3)");
     assert_eq!(run("on_disk").await[1], "this is run 1");
     let again = run("on_disk").await;
-    assert_ne!(again[0], "up to 0@0 everything is there already");
+    assert_eq!(again[0], "runs on disk before the node starts: 1");
     assert_eq!(again[1], "this is run 2");
     for expected in ["this is run 1", "this is run 2"] {
         assert_eq!(run("own_storage").await, [expected]);
