@@ -80,7 +80,7 @@ struct World {
     faults: BTreeSet<Fault>,
     /// The hash of each state that any cluster has had.
     states: BTreeSet<u64>,
-    /// For each log file, the index and the state's hash at each entry that it covers.
+    /// For each log file, the index and the state's hash at its start and at each of its entries.
     log_files: BTreeMap<String, Vec<(usize, u64)>>,
     draws: u32,
 }
@@ -271,6 +271,8 @@ mod tests {
             .chain([99_819_522])
             // A seal with a longer retention vanishes, and a cluster stays in a series with a fork.
             .chain([1047, 8388])
+            // A cluster and its clone reach one state with their empty entries in different places.
+            .chain([1672, 2477])
             .collect();
         let seeds: Vec<u64> = std::env::var("RAFT_BACKUP_SEEDS").map_or(usual, |text| {
             let (first, end) = text.split_once("..").expect("a range such as 1000..2000");

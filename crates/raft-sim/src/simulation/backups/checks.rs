@@ -1,6 +1,6 @@
 //! What backups promise, checked with real restores.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft_archive::{Error, History, Identities, Piece, Retention, Target};
@@ -38,6 +38,14 @@ fn restores_state_of(log: &Log, history: &History, target: Target) -> bool {
         }
         restored => restored.is_ok_and(|state| log.has(&state)),
     }
+}
+
+/// Whether all other branches end by the newest full backup of this one.
+fn has_outgrown(own: &History, branches: &[History]) -> bool {
+    let files = |branch: &History| branch.restorable().unwrap_or_default();
+    let newest_full = files(own).fulls.last().map(|full| full.end.index);
+    let mut others = branches.iter().filter(|branch| branch.label() != own.label());
+    others.all(|other| files(other).end().map(|end| end.index) <= newest_full)
 }
 
 impl World {
@@ -130,18 +138,24 @@ impl World {
     pub(super) fn record_log_file(&mut self, path: String, log: &Log) -> Option<()> {
         let name = path.split_once("/log/")?.1.strip_suffix(".log")?;
         let after: usize = name.rsplit_once("-a")?.1.parse().ok()?;
-        let entries = after + 1..=name[..20].parse().ok()?;
+        let entries = after..=name[..20].parse().ok()?;
         self.log_files.insert(path, entries.map(|index| (index, log.0[index].hash)).collect());
         Some(())
     }
 
-    /// Whether two intact log files of a series give different states for one entry.
+    /// Whether two intact log files of a series give different states for the last entry that a
+    /// cluster has uploaded. Earlier entries don't decide, because two clusters can reach the same
+    /// state with their empty entries in different places.
     fn has_rival_files(&self, series: &str) -> bool {
         let is_stored = |path: &str| path.starts_with(series) && self.store.has_file(path);
         let files = self.log_files.iter().filter(|(path, _)| is_stored(path));
-        let (mut entries, mut hashes) = (files.flat_map(|(_, entries)| entries), BTreeMap::new());
-        !self.has_had(&[Fault::Rot])
-            && entries.any(|(index, hash)| *hashes.entry(index).or_insert(hash) != hash)
+        let files = files.filter_map(|(_, entries)| entries.split_first());
+        let is_continued = |end: &(usize, u64)| files.clone().any(|(start, _)| start == end);
+        let is_disputed = |end: &(usize, u64)| {
+            files.clone().flat_map(|(_, entries)| entries).any(|it| it.0 == end.0 && it.1 != end.1)
+        };
+        let mut ends = files.clone().filter_map(|(_, entries)| entries.last());
+        !self.has_had(&[Fault::Rot]) && ends.any(|end| !is_continued(end) && is_disputed(end))
     }
 
     /// A restore to a time includes all earlier writes, unless it says that the backups end there.
@@ -253,12 +267,16 @@ impl World {
             return Err(format!("a member still reports {report:?}"));
         }
         let (key, newest, mut state) = (members[0].flags.key, log.last().revision, State::new(0));
-        // A cluster stays in its series if a clone's last file arrives behind its newest backups.
+        // A cluster must leave a series with a fork, unless the clone's last file has arrived
+        // behind its newest backups, or the leader no longer has the commands to compare.
         let series = self.history_of(log, Some(key));
         let branches = series.branches(&Identities::default()).unwrap_or_default().all;
         let is_forked = self.has_had(&[Fault::Clone, Fault::SetBack]);
-        let own =
-            branches.iter().rfind(|it| is_forked && restores_state_of(log, it, Target::Newest));
+        let may_stay = |own: &&History| {
+            is_forked && (self.has_had(&[Fault::ShortTail]) || has_outgrown(own, &branches))
+        };
+        let own = branches.iter().rfind(|it| restores_state_of(log, it, Target::Newest));
+        let own = own.filter(may_stay);
         let drill =
             own.unwrap_or(&series).verify(Target::Newest, &Identities::default(), &mut state);
         let drill = drill.map_err(|error| format!("the drill has failed: {error}"))?;
