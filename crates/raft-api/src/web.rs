@@ -43,6 +43,9 @@ pub struct Policy {
     /// More host names to accept. `*` stands for all. If there are any, the name is also checked on
     /// a [`Port::Network`].
     pub hosts: Vec<String>,
+    /// Whether to accept every name without a dot, which no website has. This suits a port that has
+    /// no setting for more names.
+    pub accepts_short_names: bool,
 }
 
 /// How a connection reached the server.
@@ -154,7 +157,7 @@ impl Policy {
 
     fn accepts_host(&self, request: &Parts, name: &str, port: Port) -> bool {
         let is_exempt = match port {
-            Port::Loopback => false,
+            Port::Loopback => self.accepts_short_names && !name.contains('.'),
             // Such a port has many names, and a sidecar proxy forwards them all through loopback. No
             // website has a name without a dot.
             Port::AnyThroughLoopback => {

@@ -374,7 +374,8 @@ impl Config {
     pub(crate) fn web_policy(&self) -> Policy {
         let own = self.advertise_client_urls.iter().chain(&self.initial_advertise_peer_urls);
         let advertised = own.map(|url| url.host().to_owned()).collect();
-        Policy { origins: self.cors.clone(), advertised, hosts: self.host_whitelist.clone() }
+        let (origins, hosts) = (self.cors.clone(), self.host_whitelist.clone());
+        Policy { origins, advertised, hosts, accepts_short_names: false }
     }
 
     /// Returns the URL scheme that members use to connect to each other.

@@ -71,7 +71,8 @@ impl Monitor {
         let membership = self.raft.metrics().status().membership;
         let own = membership.members().get(&self.raft.id());
         let advertised = own.map(|own| String::from_utf8_lossy(&own.address).into_owned());
-        Policy { advertised: advertised.into_iter().collect(), ..Policy::default() }
+        let advertised = advertised.into_iter().collect();
+        Policy { advertised, accepts_short_names: true, ..Policy::default() }
     }
 
     async fn serve_connection(self, stream: TcpStream, port: Port) {

@@ -304,6 +304,7 @@ async fn a_plaintext_port_is_safe_from_web_sites() {
         assert_eq!(foreign.unwrap().status, 403);
     }
     assert_eq!(status_for_host(service.monitoring_port(1), "example.org").await, 403);
+    assert_ne!(status_for_host(service.monitoring_port(1), "stock").await, 403);
     let form = ("POST", "/etcdserverpb.Cluster/MemberRemove");
     let posted = http_with(port, form, &[("content-type", "text/plain")], "").await;
     assert_eq!(posted.unwrap().status, 404);
