@@ -158,8 +158,8 @@ impl Policy {
     fn accepts_host(&self, request: &Parts, name: &str, port: Port) -> bool {
         let is_exempt = match port {
             Port::Loopback => self.accepts_short_names && !name.contains('.'),
-            // Such a port has many names, and a sidecar proxy forwards them all through loopback. No
-            // website has a name without a dot.
+            // Such a port has many names, and a sidecar proxy forwards them all through loopback.
+            // No website has a name without a dot.
             Port::AnyThroughLoopback => {
                 self.hosts.is_empty() && !(name.contains('.') && is_from_browser(request))
             }

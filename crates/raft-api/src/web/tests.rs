@@ -1,3 +1,5 @@
+//! Which hosts and origins each kind of port accepts.
+
 use tonic::codegen::http::Request;
 
 use super::*;

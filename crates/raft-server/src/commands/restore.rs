@@ -36,11 +36,12 @@ use raft_runtime::{
 use raft_service::recovery::{first_term, unused};
 use sha2::{Digest as _, Sha256};
 
+use self::empty::{OF_FIRST_START, SNAPSHOTS, check_empty, has_only_values};
 use self::etcd::TakenOver;
 use self::files::Files;
 use crate::clock;
-use crate::commands::data_dir::{LOG_OWNER, link_log};
-use crate::commands::guard::{GUARD, is_only_guard, keep_etcd_out};
+use crate::commands::data_dir::link_log;
+use crate::commands::guard::keep_etcd_out;
 use crate::commands::huge_pages::Loading;
 use crate::commands::owner::{Owner, missing};
 use crate::commands::progress::Progress;
@@ -50,13 +51,13 @@ use crate::config::ids::{self, MemberId};
 use crate::config::memory::Memory;
 use crate::config::{ClusterState, Config, ConfigError};
 use crate::member::join::MemberIdentity;
-use crate::member::marker::{self, FORCED, JOINED, RESTORING};
-use crate::member::remembered::{NAME, TOKEN};
+use crate::member::marker::{self, RESTORING};
 use crate::member::state_machine::Machine;
 use crate::member::switch_to_files;
 
 pub(super) mod convert;
 pub mod drill;
+mod empty;
 mod etcd;
 pub(super) mod files;
 mod point;
@@ -722,47 +723,6 @@ fn read_backup(path: &Path, values: Option<&Arc<Values>>) -> Result<Source, Rest
     let term = header.applied.term;
     Ok(Source { machine: machine.for_new_cluster(), origin, term, hash, notes: Vec::new() })
 }
-
-/// Refuses a directory in which there is anything but what a file system puts there itself, what a
-/// member leaves before its first log entry, and what an interrupted restore leaves before it has
-/// read the backup.
-fn check_empty(directory: &Path) -> Result<(), RestoreError> {
-    let failed = |error| RestoreError::Directory { directory: directory.into(), error };
-    let entries = match fs::read_dir(directory) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(failed(error)),
-    };
-    let leftovers = unused::leftovers(directory, &OF_FIRST_START);
-    for entry in entries {
-        let found = entry.map_err(failed)?.file_name();
-        let is_left = match found.to_str() {
-            Some("lost+found" | "fixtures" | LOG_OWNER | RESTORING) => true,
-            Some(GUARD) => is_only_guard(directory),
-            Some(SNAPSHOTS) if has_only_values(directory) => true,
-            _ => leftovers.contains(&directory.join(&found)),
-        };
-        if !is_left {
-            let (directory, found) = (directory.into(), found.into());
-            return Err(RestoreError::NotEmpty { directory, found });
-        }
-    }
-    Ok(())
-}
-
-/// Whether a restore was interrupted, and the directory of snapshots has nothing but its values.
-fn has_only_values(directory: &Path) -> bool {
-    let is_of_values = |file: io::Result<fs::DirEntry>| {
-        file.is_ok_and(|file| file.file_name().to_string_lossy().contains(".blobs"))
-    };
-    directory.join(RESTORING).exists()
-        && fs::read_dir(directory.join(SNAPSHOTS)).is_ok_and(|mut files| files.all(is_of_values))
-}
-
-const SNAPSHOTS: &str = "snapshots";
-
-/// The files that a member adds to those of its storage before it has a log entry.
-const OF_FIRST_START: [&str; 4] = [NAME, TOKEN, JOINED, FORCED];
 
 #[cfg(test)]
 mod samples;

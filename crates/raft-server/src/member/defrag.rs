@@ -2,8 +2,8 @@
 //!
 //! A quiet member takes no new snapshot, and a member normally rewrites a value file only when much
 //! of it is garbage, so a deleted secret can stay on disk indefinitely. `defrag` takes a snapshot,
-//! deletes the older ones, and rewrites every value file that has any garbage. It runs when a client
-//! asks for it, and by itself when a disk with value files is nearly full.
+//! deletes the older ones, and rewrites every value file that has any garbage. It runs when a
+//! client asks for it, and by itself when a disk with value files is nearly full.
 
 pub(crate) mod queue;
 

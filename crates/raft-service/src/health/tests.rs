@@ -1,3 +1,5 @@
+//! The cluster's health and its remedies, for each state that the members can be in.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft_runtime::{Change, EntryId, Member, Membership, NodeId, Trouble};

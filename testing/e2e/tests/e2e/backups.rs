@@ -225,7 +225,7 @@ async fn what_cannot_be_restored_is_refused() {
     assert_eq!(cluster.client(0).read("k").await.unwrap().as_deref(), Some("v"));
 }
 
-/// The survivor of three members serves a backup, also after a restart, which `raftctl` marks as stale.
+/// The survivor of three members serves a backup, also after a restart. It counts as stale.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_quorum_gives_a_backup() {
     // Cargo may have to build the program, which must not count against the timeout below.

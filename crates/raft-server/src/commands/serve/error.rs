@@ -87,7 +87,8 @@ pub enum ServeError {
     /// Someone has deleted `member`, which would wipe an etcd member, but the data is still there.
     #[error(
         "{path}/member was deleted or emptied, but the data is still in {path}; to start empty, \
-         move that whole directory and any files in --wal-dir away; to keep the data, run: touch {}",
+         move that whole directory and any files in --wal-dir away; to keep the data, run: \
+         touch {}",
         quote_path(.guard)
     )]
     PartlyDeleted {
