@@ -42,8 +42,8 @@ pub struct History {
 /// shorten it. The commands that follow a full backup are kept for as long as that backup is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// How many full backups to keep, or zero for no limit. For a backup's first three days, newer
-    /// backups with a lower count or another age don't count.
+    /// How many full backups to keep, or zero for no limit. Newer backups with a lower count or
+    /// another age don't count.
     pub count: usize,
     /// How far back you want to be able to restore, or zero for no limit. If `count` is reached
     /// first, it takes priority.

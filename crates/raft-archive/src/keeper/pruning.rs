@@ -33,11 +33,8 @@ pub(super) struct Pruning {
     reported_until: u64,
 }
 
-/// The default age limit of every release.
-const DEFAULT_AGE_MILLIS: u64 = 72 * 3_600_000;
-
-/// What we assume for a backup without a seal, which records no retention.
-const UNRECORDED: SealedRetention = SealedRetention { count: 0, age_millis: DEFAULT_AGE_MILLIS };
+/// A backup without a seal records no retention, so it gets the default of every release.
+const UNRECORDED: SealedRetention = SealedRetention { count: 0, age_millis: 72 * 3_600_000 };
 
 /// A verified full backup, which ends one period and starts the next.
 #[derive(Clone, Copy, Debug)]
@@ -129,14 +126,13 @@ impl Keeper {
 fn has_run_out(retention: SealedRetention, later: &[Boundary]) -> bool {
     let is_too_old = retention.age_millis > 0 && later[0].age > retention.age_millis;
     // Backups with a lower count or another age may be a clone's, which must not push out the
-    // original's. But they have to count eventually, or a changed count could stop all pruning.
+    // original's.
     let is_alike = |other: SealedRetention| {
         other.age_millis == retention.age_millis && other.count >= retention.count
     };
-    let is_recent = later[0].age <= DEFAULT_AGE_MILLIS;
-    let successors = later.iter().filter(|boundary| {
-        !is_recent || boundary.file.seal.is_some_and(|seal| is_alike(seal.retention))
-    });
+    let successors = later
+        .iter()
+        .filter(|boundary| boundary.file.seal.is_some_and(|seal| is_alike(seal.retention)));
     is_too_old || (retention.count > 0 && successors.count() as u64 >= retention.count)
 }
 

@@ -77,11 +77,11 @@ fn backups_with_another_retention_do_not_use_up_a_count() {
 }
 
 #[test]
-fn backups_do_not_pile_up_forever_after_a_change_of_the_count() {
-    for (count, oldest_at_first, oldest_later) in [(1, 0, 5), (4, 2, 2)] {
+fn a_higher_count_applies_to_existing_backups_and_a_lower_one_never_does() {
+    for (count, oldest) in [(1, 0), (4, 2)] {
         let mut member = with_retention(&mut leader("a", keep(3, 0)), keep(count, 0));
         member.write("wxyz", 10);
-        for (hours, oldest) in [(71, oldest_at_first), (2, oldest_later)] {
+        for hours in [71, 2] {
             member.facts.now += hours * 3_600_000;
             member.facts.clock += hours * 3_600_000;
             member.pass(1);
