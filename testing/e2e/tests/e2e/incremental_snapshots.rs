@@ -210,16 +210,17 @@ async fn members_defragment_in_turn_and_continue_after_their_calls_have_timed_ou
         request.set_timeout(Duration::from_secs(2));
         client.defragment(request).await
     };
-    let from = [0, 1].map(|member| cluster.log(member).len());
+    let mut from = [0, 1].map(|member| cluster.log(member).len());
     defragment(0).await.unwrap_err();
     // The second member waits only if it learns that the first one has begun.
-    eventually("the second member waits", async || {
+    let waiting_at = eventually("the second member waits", async || {
         defragment(1).await.err().ok_or("the call has succeeded")?;
         let lines = cluster.log(1).lines();
         let waits = |line: &String| line.contains("defrag will start when the other members");
         lines[from[1]..].iter().position(waits).ok_or("it hasn't said so")
     })
     .await;
+    from[1] += waiting_at;
     assert!(!cluster.log(1).lines()[from[1]..].iter().any(|line| line.contains("has erased")));
     drop((backup, suspended));
     for member in [0, 1] {
