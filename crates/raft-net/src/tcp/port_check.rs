@@ -13,7 +13,7 @@ use super::listeners::candidates;
 use super::security::TransportSecurity;
 use crate::NetError;
 
-/// Checks the ports of one process, against those of other processes and against each other.
+/// Checks that a process's ports are free and don't overlap each other.
 #[derive(Debug, Default)]
 pub struct PortCheck {
     added: Vec<SocketAddr>,

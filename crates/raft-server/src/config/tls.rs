@@ -192,7 +192,7 @@ pub(super) const VALIDITY_YEARS_MAX: u32 = 100;
 /// The flag that also accepts plaintext, while a running cluster changes to TLS or back.
 const TRANSITION: &str = "peer-tls-transition";
 
-/// etcd skips the check of a caller's source address. We skip that of its recorded host.
+/// In etcd, this skips checking a caller's source address. Here it skips the host check.
 const SKIP_HOST_CHECK: &str = "peer-skip-client-san-verification";
 
 /// Reads all flags about TLS. The lists have the URLs to listen on.

@@ -55,7 +55,7 @@ pub(super) fn share(policy: &Policy, request: &Parts, response: &mut HeaderMap) 
     }
 }
 
-/// The allowed methods and, below, headers are those of etcd.
+/// We allow the same methods and headers as etcd.
 const METHODS: &str = "POST, GET, OPTIONS, PUT, DELETE";
 const HEADERS: &str = "accept, content-type, authorization";
 

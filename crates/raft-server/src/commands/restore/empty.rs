@@ -50,5 +50,5 @@ pub(super) fn has_only_values(directory: &Path) -> bool {
 
 pub(super) const SNAPSHOTS: &str = "snapshots";
 
-/// The files that a member adds to those of its storage before it has a log entry.
+/// The marker files that a member may write before it has a log entry.
 pub(super) const OF_FIRST_START: [&str; 4] = [NAME, TOKEN, JOINED, FORCED];
