@@ -11,4 +11,5 @@ pub(crate) mod raft;
 pub(crate) mod session;
 pub(crate) mod topics;
 mod upgrade;
+mod upgrade_gate;
 mod versions;

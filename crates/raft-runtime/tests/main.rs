@@ -27,6 +27,7 @@ mod stalled_disk;
 mod state_machines;
 mod topics;
 mod typed;
+mod upgrade_gate;
 mod upgrades;
 
 use raft_runtime::{GroupHost, GroupId, NodeId, Raft, TransferError, TransferRefusal};
