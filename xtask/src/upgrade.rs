@@ -15,7 +15,8 @@ use crate::{cargo, succeed};
 pub(crate) fn run(root: &Path, only: Option<&str>) -> Result<(), Box<dyn Error>> {
     let releases = match only {
         Some(version) => vec![Release::named(version)?],
-        None => RELEASES.to_vec(),
+        // Members of version 0.1 can't run next to those of this version.
+        None => RELEASES.into_iter().filter(|it| !it.version.starts_with("0.1.")).collect(),
     };
     let target = root.join("target");
     let new = target.join("debug/raftd");
@@ -30,8 +31,7 @@ pub(crate) fn run(root: &Path, only: Option<&str>) -> Result<(), Box<dyn Error>>
         println!("== upgrade from {}", release.version);
         succeed(Command::new(target.join("debug/upgrade")).arg(old).arg(&new))?;
     }
-    // The hosts of version 0.1 have no operations.
-    for release in releases.into_iter().filter(|it| !it.version.starts_with("0.1.")) {
+    for release in releases {
         let hosts = [released_host(root, release)?, target.join("debug/upgrade-host")];
         println!("== upgrade of hosts from {}", release.version);
         succeed(Command::new(target.join("debug/upgrade-hosts")).args(hosts))?;

@@ -118,7 +118,7 @@ pub(crate) enum Command {
     /// `defrag --cluster`. The members rewrite their files one at a time, and each has an hour
     /// unless you set --command-timeout.
     Defrag(DefragArgs),
-    /// Downgrade an etcd cluster (to downgrade raftd, use raftd's --allow-downgrade flag)
+    /// Downgrade an etcd cluster (raftd needs no such step)
     #[command(subcommand)]
     Downgrade(DowngradeCommand),
     /// Acquire a lock, and hold it while a command runs or until you interrupt raftctl

@@ -175,9 +175,6 @@ pub struct Config {
     /// Whether a single-member cluster may discard corrupted data in order to start. Off by
     /// default.
     pub accept_data_loss: bool,
-    /// Whether the cluster keeps using the data formats of version 0.1. Those formats have no
-    /// lineage ID, which is what tells apart the logs of separately bootstrapped clusters.
-    pub allows_downgrade: bool,
     /// Writes to keys with these prefixes are recorded in the audit log. Empty by default.
     pub audit_prefixes: Vec<String>,
     /// The lowest level that is logged.

@@ -365,7 +365,7 @@ impl Cluster {
         let is_unset = |flag| !self.arguments(member).iter().any(|it| it.contains(flag));
         if std::env::var_os(VALUES_IN_FILES).is_some()
             && program == binary::raftd()
-            && ["incremental-snapshots", "allow-downgrade", "config-file"].into_iter().all(is_unset)
+            && ["incremental-snapshots", "config-file"].into_iter().all(is_unset)
         {
             command.envs([("ETCD_INCREMENTAL_SNAPSHOTS", "true"), ("ETCD_VALUE_CACHE_BYTES", "0")]);
         }

@@ -225,7 +225,7 @@ impl Running {
 
     /// Asks a peer that has connected for its program, which has to be known when it is down.
     pub(crate) fn greet(self: &Arc<Self>, node: NodeId) {
-        if self.allows_downgrade || self.knowledge.catalog.lock().is_current(node) {
+        if self.knowledge.catalog.lock().is_current(node) {
             return;
         }
         // One of the many groups of a host asks for all.

@@ -25,8 +25,6 @@ pub(crate) struct LogLimit {
     is_shared: bool,
     /// The segments that may begin before groups are moved, after the limit has fallen.
     spared_segments: u8,
-    /// Version 0.1 cannot read a log in which entries were moved.
-    may_move: bool,
     /// Segments of the log after the last write.
     segments: u64,
     /// Groups that were asked to compact since the last segment began. A group that cannot drop its
@@ -66,7 +64,6 @@ impl LogLimit {
             growing: grows.then_some(policy),
             is_shared,
             spared_segments: 0,
-            may_move: is_shared && !config.allows_downgrade(),
             segments: 0,
             requested: BTreeSet::new(),
             working: BTreeSet::new(),
@@ -114,7 +111,7 @@ impl LogLimit {
         }
         if has_grown && self.spared_segments > 0 {
             self.spared_segments -= 1;
-        } else if has_grown && self.may_move && self.to_move.is_empty() {
+        } else if has_grown && self.is_shared && self.to_move.is_empty() {
             // Old segments go only when the next one begins, so the moves come before the limit. It
             // rises with what was moved, so that moving frees more than it writes.
             let limit = (self.bytes_max / 8 * 7).saturating_add(2 * moved.values().sum::<u64>());

@@ -38,7 +38,6 @@ pub(crate) struct Running {
     pub(crate) check_command: Option<CheckCommand>,
     /// The description of the types of its data.
     pub(crate) stored_types: bytes::Bytes,
-    pub(crate) allows_downgrade: bool,
     pub(crate) upgrade: UpgradeGuard,
 }
 

@@ -108,9 +108,6 @@ impl Raft {
     /// Whether the libraries of all members are later than version 0.2. With `remembers`, a silent
     /// one counts if it has ever been.
     async fn are_all_current(&self, deadline: Instant, remembers: bool) -> Option<bool> {
-        if self.node.allows_downgrade {
-            return Some(false);
-        }
         // The first entry gives a group its history, which proves that no member is of version 0.1.
         drop(timeout_at(deadline, self.wait_applied(Index::new(1))).await);
         // A node that joins knows earlier members at first.

@@ -97,9 +97,7 @@ pub(super) fn value_memory(parsed: &mut Parsed) -> Option<ValueMemory> {
     let is_chosen = parsed.text("value-cache-bytes").is_some_and(|text| text != "auto");
     let chosen = is_chosen.then(|| parsed.number(flag("value-cache-bytes"), 0, (0, 1 << 44)));
     let forced = parsed.text("incremental-snapshots").and_then(switch);
-    // `--allow-downgrade` targets releases that can't read value files.
-    let may_use_files = forced.unwrap_or_else(|| !parsed.is_on("allow-downgrade"));
-    let memory = may_use_files.then(Memory::of_process)?;
+    let memory = (forced != Some(false)).then(Memory::of_process)?;
     if let Some((chosen, bytes)) = chosen.zip(memory.bytes()).filter(|(it, bytes)| it >= bytes) {
         parsed.problems.push(format!(
             "--value-cache-bytes={chosen} would use all {bytes} bytes of memory available to this \
@@ -147,13 +145,11 @@ mod tests {
 
     #[test]
     fn the_flags_choose_the_placement_and_only_forced_files_limit_the_index() {
-        let cases: [(&[&str], _); 6] = [
+        let cases: [(&[&str], _); 4] = [
             (&[], ValuePlacement::Automatic),
             (&["--incremental-snapshots=auto"], ValuePlacement::Automatic),
             (&["--incremental-snapshots"], ValuePlacement::Files),
             (&["--incremental-snapshots=false"], ValuePlacement::Memory),
-            (&["--allow-downgrade"], ValuePlacement::Memory),
-            (&["--allow-downgrade", "--incremental-snapshots=auto"], ValuePlacement::Memory),
         ];
         for (flags, placement) in cases {
             let arguments: Vec<_> = flags.iter().map(ToString::to_string).collect();

@@ -805,11 +805,6 @@ const RULES: [(&[&str], &str); 52] = [
         &["--snapshot-compression=gzip"],
         "--snapshot-compression \"gzip\" is invalid: expected none or zstd",
     ),
-    (
-        &["--incremental-snapshots", "--allow-downgrade"],
-        "--incremental-snapshots can't be used with --allow-downgrade, because it writes a newer \
-         data format",
-    ),
     (&["--sync-mode=lazy"], "--sync-mode \"lazy\" is invalid: expected full, normal, or none"),
     (&["--unsafe-no-fsync", "--sync-mode=normal"], "--unsafe-no-fsync conflicts with --sync-mode"),
     (&["--log-format=xml"], "--log-format \"xml\" is invalid: expected json or text"),

@@ -94,7 +94,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Checked {
         quota: quota(&mut parsed),
         snapshot_send_rate: snapshot_send_rate(&mut parsed),
         snapshot_compression: snapshot_compression(&mut parsed),
-        has_incremental_snapshots: has_incremental_snapshots(&mut parsed),
+        has_incremental_snapshots: parsed.is_on("incremental-snapshots"),
         value_memory: super::memory::value_memory(&mut parsed),
         max_request_bytes: max_request_bytes(&mut parsed, warnings),
         max_txn_ops: parsed.number(flag("max-txn-ops"), 128, (1, TXN_OPS_MAX)),
@@ -106,7 +106,6 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Checked {
         sync_mode: sync_mode(&mut parsed, warnings),
         users: users(&mut parsed, warnings),
         accept_data_loss: accept_data_loss(&parsed, warnings),
-        allows_downgrade: parsed.is_on("allow-downgrade"),
         audit_prefixes: audit_prefixes(&mut parsed, log_level),
         log_level,
         log_format: log_format(&mut parsed),
@@ -284,16 +283,6 @@ fn timing(parsed: &mut Parsed) -> (Duration, Duration) {
         ));
     }
     (Duration::from_millis(heartbeat), Duration::from_millis(election))
-}
-
-fn has_incremental_snapshots(parsed: &mut Parsed) -> bool {
-    let is_on = parsed.is_on("incremental-snapshots");
-    if is_on && parsed.is_on("allow-downgrade") {
-        let problem = "--incremental-snapshots can't be used with --allow-downgrade, because it \
-                       writes a newer data format; remove one of them";
-        parsed.problems.push(problem.to_owned());
-    }
-    is_on
 }
 
 fn snapshot_compression(parsed: &mut Parsed) -> SnapshotCompression {

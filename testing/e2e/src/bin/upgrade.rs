@@ -34,7 +34,6 @@ use raft_tests::{Client, Cluster, Load, Settings, ended, eventually};
 /// Writes that have to succeed at each stage.
 const PROGRESS: u64 = 500;
 
-const ALLOW_DOWNGRADE: &str = "--allow-downgrade";
 const AUTO: &str = "--initial-cluster-state=auto";
 
 /// A program, and the flags that it gets beyond those of the cluster.
@@ -45,27 +44,18 @@ async fn main() -> Result<(), Status> {
     let programs: Vec<String> = std::env::args().skip(1).collect();
     let [old, new] = &programs[..] else { panic!("OLD_RAFTD NEW_RAFTD are needed") };
     let [old, new] = [old, new].map(Path::new);
-    if !["0.1.", "0.2.", "0.3."].into_iter().any(|early| is_version(old, early)) {
+    if !["0.2.", "0.3."].into_iter().any(|early| is_version(old, early)) {
         secured::run(old, new).await?;
     }
     upgrade(old, new).await?;
-    if is_0_1(old) {
-        go_back_to_0_1(old, new).await?;
+    if is_version(old, "0.2.") {
+        incremental::from_0_2(old, new).await?;
     } else {
-        if is_version(old, "0.2.") {
-            incremental::from_0_2(old, new).await?;
-        } else {
-            incremental::in_both_versions(old, new).await?;
-        }
-        go_back(old, new).await?;
-        backups::run(old, new).await?;
+        incremental::in_both_versions(old, new).await?;
     }
+    go_back(old, new).await?;
+    backups::run(old, new).await?;
     compactions::run(old, new).await
-}
-
-/// Version 0.1 cannot read the history that later versions give to a cluster.
-fn is_0_1(program: &Path) -> bool {
-    is_version(program, "0.1.")
 }
 
 fn is_version(program: &Path, prefix: &str) -> bool {
@@ -79,8 +69,6 @@ async fn upgrade(old: &Path, new: &Path) -> Result<(), Status> {
     let (old, new): (Version<'_>, Version<'_>) = ((old, &[]), (new, &[]));
     run.replace("one member is upgraded", 0, new).await?;
     run.replace("two members are upgraded", 1, new).await?;
-    // This comes before any other readmission. An empty member of 0.1.0 refuses a readmitted
-    // leader for good, if the snapshot that it gets records the earlier disk of that leader.
     run.lose_disk("the only old member loses its disk", 2).await?;
     run.replace("one goes back", 1, old).await?;
     run.replace("all are back", 0, old).await?;
@@ -89,16 +77,12 @@ async fn upgrade(old: &Path, new: &Path) -> Result<(), Status> {
     run.replace("two members are upgraded", 0, new).await?;
     run.replace("all are upgraded", 1, new).await?;
     run.replace("one starts once more", 1, new).await?;
-    if is_0_1(old.0) {
-        run.cannot_go_back("all are upgraded without --allow-downgrade", 0, old, new).await;
-    } else {
-        run.replace_all("all go back", old).await?;
-    }
+    run.replace_all("all go back", old).await?;
     run.finish().await;
     Ok(())
 }
 
-/// From 0.2 on, the way back stays open without a flag, with `auto` and after a restore.
+/// The way back stays open with `auto` and after a restore.
 async fn go_back(old: &Path, new: &Path) -> Result<(), Status> {
     let mut run = Run::start(old).await?;
     run.replace_all("all are upgraded with auto", (new, &[AUTO])).await?;
@@ -108,32 +92,6 @@ async fn go_back(old: &Path, new: &Path) -> Result<(), Status> {
     assert!(cluster.client(0).read("compared").await?.is_some(), "the old version opens it");
     println!("the new version has restored a backup: the old version opens it");
     run.replace_all("all go back with auto", (old, &[AUTO])).await?;
-    run.finish().await;
-    Ok(())
-}
-
-/// The section "Downgrade" of `docs/server/upgrade.md`.
-async fn go_back_to_0_1(old: &Path, new: &Path) -> Result<(), Status> {
-    let mut run = Run::start(old).await?;
-    let allowing: Version<'_> = (new, &[ALLOW_DOWNGRADE, AUTO]);
-    let (old, new): (Version<'_>, Version<'_>) = ((old, &[]), (new, &[AUTO]));
-    run.replace_all("all are upgraded with --allow-downgrade", allowing).await?;
-    run.lose_disk("a member with --allow-downgrade loses its disk", 1).await?;
-    run.cannot_go_back("--allow-downgrade is left on", 0, (old.0, &[ALLOW_DOWNGRADE]), allowing)
-        .await;
-    run.cannot_go_back("auto is left on", 0, (old.0, &[AUTO]), allowing).await;
-    run.replace_all("all go back", old).await?;
-    run.replace_all("all are upgraded with --allow-downgrade again", allowing).await?;
-    run.replace_all("all start without the flag", new).await?;
-    run.cannot_go_back("the cluster has a history", 1, old, new).await;
-    run.replace_all("all get the flag again", allowing).await?;
-    run.cannot_go_back("the flag removes no history", 2, old, allowing).await;
-
-    let mut cluster = run.restore_backup(new.0).await?;
-    is_refused("the new version has restored a backup", &mut cluster, 0, old).await;
-    set_version(&mut cluster, 0, new);
-    cluster.restart(0).await;
-    assert!(cluster.client(0).read("compared").await?.is_some(), "the new version opens it");
     run.finish().await;
     Ok(())
 }

@@ -162,7 +162,7 @@ async fn a_restore_switches_if_the_backup_is_large_and_a_downgrade_need_not_stay
         (&own, &[AUTO, SMALL_CACHE], true),
         (&of_etcd, &[AUTO, SMALL_CACHE], true),
         (&own, &[AUTO], false),
-        (&own, &["--allow-downgrade", SMALL_CACHE], false),
+        (&own, &["--incremental-snapshots=false", SMALL_CACHE], false),
     ];
     for (backup, flags, switches) in cases {
         let mut cluster = prepare(&[flags]);

@@ -164,13 +164,6 @@ pub(super) const ROWS: &[Row] = &[
         "Remove all other members from the cluster and keep this member's data. Use this only if \
          quorum is permanently lost. See docs/server/quorum-loss.md#force-a-new-cluster.",
     ),
-    switch(
-        Group::Clustering,
-        "allow-downgrade",
-        "Keep using the data formats of raftd 0.1 so that you can downgrade to that version. With \
-         this flag set, the cluster may fail to detect that it has lost writes or was accidentally \
-         bootstrapped twice.",
-    ),
     works(
         Group::Clustering,
         "preferred-leaders",

@@ -74,7 +74,7 @@ async fn a_cluster_that_grew_from_one_member_opens() {
     opens_whole(&unpack("0.4.0", "pasts").path().join("grown")).await;
 }
 
-/// It ran with `--allow-downgrade`.
+/// It kept the formats of version 0.1, which version 0.4 had a flag for.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_without_a_log_lineage_opens() {
     opens_whole(&unpack("0.4.0", "pasts").path().join("without_lineage")).await;
