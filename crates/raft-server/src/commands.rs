@@ -11,10 +11,8 @@ pub mod dev;
 mod guard;
 pub mod huge_pages;
 pub mod local_cluster;
-mod owner;
 mod progress;
 pub mod recover;
-mod replace;
 pub mod restore;
 pub mod serve;
 

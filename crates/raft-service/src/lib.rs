@@ -37,6 +37,7 @@ pub mod clock;
 mod commands;
 mod config;
 pub mod console;
+pub mod data_dir;
 mod error;
 pub mod error_chain;
 pub mod health;

@@ -30,6 +30,7 @@ use raft_runtime::{
     FileStorage, GroupId, NodeId, Protection, SnapshotError, StartError, Storage as _,
     StorageError, Tls,
 };
+use raft_service::data_dir::owner::{Owner, missing};
 use raft_service::recovery::fence::DirectoryError;
 use raft_service::recovery::probes::{ProbeFailure, addresses, probe_all};
 pub use raft_service::recovery::{compare, survey};
@@ -39,7 +40,7 @@ use self::replay::Losses;
 use self::survey::Report;
 use self::write::{Fence, Plan, Recovered, act, check_free, fence_of, with_suffix};
 use crate::clock;
-use crate::commands::owner::{Owner, missing};
+use crate::commands::data_dir::LAYOUT;
 use crate::config::ConfigError;
 use crate::config::go_flags::{self, Flag, Kind};
 use crate::config::ids::MemberId;
@@ -459,7 +460,7 @@ pub fn recover(options: &RecoverOptions) -> Result<CommandOutput, RecoverError> 
 
 /// Lets the user of the service open a directory in which root has written.
 fn give(owner: Option<Owner>, directory: &Path, made: &[&Path]) {
-    if let Some(Err(note)) = owner.map(|owner| owner.give(directory, made)) {
+    if let Some(Err(note)) = owner.map(|owner| owner.give(directory, &LAYOUT, made)) {
         _ = writeln!(io::stderr(), "raftd recover: warning: {note}");
     }
 }

@@ -33,6 +33,7 @@ use raft_runtime::{
     ClusterId, FileStorage, GroupId, Membership, RaftConfig, SnapshotError, StartError,
     StateMachine as _, Storage as _, StorageError, Term, bootstrap,
 };
+use raft_service::data_dir::owner::{Owner, missing};
 use raft_service::recovery::{first_term, unused};
 use sha2::{Digest as _, Sha256};
 
@@ -40,10 +41,9 @@ use self::empty::{OF_FIRST_START, SNAPSHOTS, check_empty, has_only_values};
 use self::etcd::TakenOver;
 use self::files::Files;
 use crate::clock;
-use crate::commands::data_dir::link_log;
+use crate::commands::data_dir::{LAYOUT, link_log};
 use crate::commands::guard::keep_etcd_out;
 use crate::commands::huge_pages::Loading;
-use crate::commands::owner::{Owner, missing};
 use crate::commands::progress::Progress;
 use crate::commands::serve::raft_config;
 use crate::config::go_flags::{Flag, Kind, Parsed};
@@ -283,8 +283,7 @@ pub fn run(options: &RestoreOptions) -> ExitCode {
         _ = writeln!(
             io::stderr(),
             "raftd restore: warning: the backup ({bytes} bytes) may not fit in memory ({memory} \
-             bytes); to keep large values on disk, remove --incremental-snapshots=false and \
-             --allow-downgrade"
+             bytes); to keep large values on disk, remove --incremental-snapshots=false"
         );
     }
     let _progress = Progress::of("restore");
@@ -504,7 +503,9 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     let owner = place.ancestors().nth(made.len()).and_then(Owner::of);
     made.extend(wal_dir.iter().flat_map(|log| missing(log).into_iter().chain([log.as_path()])));
     let mut restored = write_directory(options, &NewCluster::of_flags(&options.config))?;
-    restored.notes.extend(match owner.map(|owner| (owner.user, owner.give(data_dir, &made))) {
+    restored
+        .notes
+        .extend(match owner.map(|owner| (owner.user, owner.give(data_dir, &LAYOUT, &made))) {
         Some((user, Ok(()))) => Some(format!(
             "the files are owned by user {user}, who also owns the destination directory"
         )),

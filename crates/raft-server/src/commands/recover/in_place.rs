@@ -9,15 +9,15 @@ use std::io;
 use std::path::Path;
 
 use raft_runtime::{ClusterId, NodeId};
+use raft_service::data_dir::replace::replace;
 use raft_service::recovery::probes::{addresses, probe_all};
 
 use super::compare::{Comparison, Evidence, Fate, Loss, compare, label};
 use super::write::{Plan, copy_as_new_cluster};
 use super::{RecoverError, open, output, refuse_running, survey_directory};
 use crate::clock;
-use crate::commands::data_dir::link_log;
+use crate::commands::data_dir::{LAYOUT, link_log};
 use crate::commands::progress::Progress;
-use crate::commands::replace::replace;
 use crate::config::Config;
 use crate::member::clones::must_have_its_name;
 use crate::member::join::other_addresses;
@@ -69,7 +69,7 @@ pub(crate) fn force_new_cluster(config: &Config) -> io::Result<()> {
     let from = &std::path::absolute(directory)?;
     let (now, compared) = (clock::unix_seconds(), output::document(&evidence, &found));
     let plan = Plan { from, to: from, term: found.term, now, compared, salvaged_to: None };
-    let recovered = replace(directory, |staging| {
+    let recovered = replace(directory, &LAYOUT, |staging| {
         link_log(&staging.data_dir, &staging.wal_dir)?;
         let recovered = copy_as_new_cluster(&mut source, &plan, &staging.data_dir);
         let recovered = recovered.map_err(io::Error::other)?;

@@ -10,12 +10,13 @@ use std::path::PathBuf;
 
 use raft_etcd::{InitialMember, RestoredMember};
 use raft_runtime::{Member, Membership, NodeId};
+use raft_service::data_dir::log_files;
+use raft_service::data_dir::replace::{Staging, replace};
 
 use super::{NewCluster, RestoreError, RestoreOptions, write_directory};
-use crate::commands::data_dir::{link_log, log_files};
+use crate::commands::data_dir::{LAYOUT, link_log};
 use crate::commands::guard::GUARD;
 use crate::commands::progress::Progress;
-use crate::commands::replace::{Staging, replace};
 use crate::config::{Config, Url};
 
 /// A directory that `etcdutl` restored, and that has never served.
@@ -82,7 +83,7 @@ impl Conversion {
         if let Some(log) = &config.wal_dir {
             link_log(&config.data_dir, log)?;
         }
-        let restored = replace(&config.data_dir, |staging| {
+        let restored = replace(&config.data_dir, &LAYOUT, |staging| {
             let (data_dir, wal_dir) = (staging.data_dir.clone(), Some(staging.wal_dir.clone()));
             let options = RestoreOptions {
                 file: config.data_dir.clone(),

@@ -15,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{Files, RestoreError, Source};
 use crate::config::go_flags::{Flag, Kind, Parsed};
+use crate::member::new_revisions::rules::Jump;
 use crate::member::state_machine::Machine;
 
 const TO_REVISION: Flag = Flag { name: "to-revision", kind: Kind::Value, example: "1200" };
@@ -131,6 +132,13 @@ impl Replay for Replayer<'_> {
             }
             (Some(until), Ok(Action::Lease(LeaseChange::Tick { .. }))) => {
                 store.change(|store| store.expire_leases_until(until));
+            }
+            (Some(until), _) if Jump::decode(command).is_some() => {
+                let before = store.revision();
+                return Err(format!(
+                    "this cluster skipped revision {until} after a restore; use \
+                     --to-revision={before}, or choose an earlier series with --history"
+                ));
             }
             (Some(until), _) => {
                 let before = store.revision();

@@ -247,8 +247,7 @@ fn damage_advice(error: &StorageError) -> &'static str {
 fn start_advice(error: &StartError) -> &'static str {
     if matches!(error, StartError::Snapshot(text) if text.contains(".blobs")) {
         return " from the value files (if one is corrupted, start without \
-                --incremental-snapshots=false and --allow-downgrade to fetch a copy from another \
-                member)";
+                --incremental-snapshots=false to fetch a copy from another member)";
     }
     if matches!(error, StartError::Snapshot(_)) {
         return " from the snapshot (if the snapshot is corrupted and the other members have a \

@@ -8,15 +8,15 @@
 //! members were down at that moment, each of them would otherwise start a cluster of its own.
 
 use raft_runtime::{Keyring, NodeId, PortCheck, StartError};
+use raft_service::data_dir::replace;
 use raft_service::recovery::survey::check_stopped;
 use tokio::runtime::Handle;
 
 use super::ServeError;
 use super::storage::{check_directory, place_log};
 use super::undo::Undo;
-use crate::commands::data_dir::is_etcds;
+use crate::commands::data_dir::{LAYOUT, is_etcds};
 use crate::commands::recover::in_place::{force_new_cluster, must_be_meant_alone, was_forced};
-use crate::commands::replace;
 use crate::commands::restore::convert::Conversion;
 use crate::config::{BackupConfig, Config, ConfigError};
 use crate::frontend::listener::Listener;
@@ -44,7 +44,7 @@ pub(super) fn prepare(config: &Config) -> Result<Undo, ServeError> {
         }
         tracing::info!("finishing the interrupted replacement of the data directory");
     }
-    replace::finish(&config.data_dir).map_err(failed)?;
+    replace::finish(&config.data_dir, &LAYOUT).map_err(failed)?;
 
     if let Some(conversion) = check_directory(config)? {
         convert(config, &conversion)?;

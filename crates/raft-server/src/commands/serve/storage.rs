@@ -5,11 +5,13 @@ use std::{fs, io};
 use raft_runtime::{
     Corruption, FileOptions, FileStorage, GroupId, RecoveryReport, Restored, Storage as _, SyncMode,
 };
+use raft_service::data_dir::private::keep_private;
+use raft_service::data_dir::replace;
 
 use super::ServeError;
 use crate::commands::recover::write::fence_of;
 use crate::commands::restore::convert::Conversion;
-use crate::commands::{data_dir, guard, replace};
+use crate::commands::{data_dir, guard};
 use crate::config::Config;
 use crate::config::memory::Memory;
 use crate::member::join::{MemberIdentity, has_running_peer};
@@ -64,7 +66,7 @@ pub(super) fn protect(config: &Config, is_empty: bool) -> Result<(), ServeError>
              create an empty file at this path yourself"
         ),
     }
-    data_dir::keep_private(&config.data_dir);
+    keep_private(&config.data_dir, &data_dir::LAYOUT);
     Ok(())
 }
 
@@ -130,8 +132,7 @@ fn warn_of_values_beyond_memory(config: &Config) {
     if let Some(memory) = memory.filter(|_| config.value_memory.is_none()) {
         tracing::warn!(
             "the value files ({bytes} bytes) may not fit in this process's {memory} bytes of \
-             memory; to keep the values on disk, restart without --incremental-snapshots=false and \
-             --allow-downgrade"
+             memory; to keep the values on disk, restart without --incremental-snapshots=false"
         );
     }
 }

@@ -12,11 +12,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use raft_runtime::{Disk as _, Identity, RealDisk, inspect};
+use raft_service::data_dir::owner::missing;
+use raft_service::data_dir::replace;
 
 use crate::commands::data_dir::{LOG_OWNER, LogPlace};
 use crate::commands::guard::GUARD;
-use crate::commands::owner::missing;
-use crate::commands::replace;
 use crate::config::Config;
 use crate::member::marker::JOINED;
 

@@ -19,9 +19,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use super::data_dir::log_files;
-use super::guard::{GUARD, keep_etcd_out};
-use crate::member::marker::{CAUGHT_UP, CORRUPT, JOINED, VALUE_FILES};
+use super::{Layout, log_files};
 
 const PART: &str = "replacement.part";
 const READY: &str = "replacement.ready";
@@ -30,34 +28,26 @@ const NEW_LOG: &str = "wal/replacement";
 
 /// The old data, apart from the log. `SUPER` goes first, so that no other command mistakes the
 /// remains for a data directory.
-const OLD: [&str; 10] = [
-    "SUPER",
-    "snapshots",
-    "CATALOG",
-    "TYPES",
-    "member/snap",
-    "member/wal",
-    CAUGHT_UP,
-    VALUE_FILES,
-    CORRUPT,
-    JOINED,
-];
+const OLD: [&str; 4] = ["SUPER", "snapshots", "CATALOG", "TYPES"];
 
 /// Where the caller of [`replace`] writes the new data. The log directory doesn't exist yet.
 #[derive(Debug)]
-pub(crate) struct Staging {
-    pub(super) data_dir: PathBuf,
-    pub(super) wal_dir: PathBuf,
+pub struct Staging {
+    /// The new data directory.
+    pub data_dir: PathBuf,
+    /// Where its log belongs.
+    pub wal_dir: PathBuf,
 }
 
 /// Lets `build` write a complete and durable data directory, and then puts it in the place of the
 /// old data. If `build` fails, the old data stays as it is.
-pub(super) fn replace<T>(
+pub fn replace<T>(
     directory: &Path,
+    layout: &Layout,
     build: impl FnOnce(&Staging) -> io::Result<T>,
 ) -> io::Result<T> {
     let staged = stage(directory, build);
-    let finished = finish(directory);
+    let finished = finish(directory, layout);
     staged.and_then(|result| finished.map(|()| result))
 }
 
@@ -74,14 +64,14 @@ fn stage<T>(directory: &Path, build: impl FnOnce(&Staging) -> io::Result<T>) -> 
 }
 
 /// Whether the directory has complete new data that the next start moves into place.
-pub(super) fn is_pending(directory: &Path) -> bool {
+pub fn is_pending(directory: &Path) -> bool {
     [READY, MOVING].iter().any(|name| directory.join(name).exists())
 }
 
 /// Completes or discards an interrupted replacement. Does nothing if there is none.
-pub(super) fn finish(directory: &Path) -> io::Result<()> {
+pub fn finish(directory: &Path, layout: &Layout) -> io::Result<()> {
     loop {
-        let steps = next_steps(directory)?;
+        let steps = next_steps(directory, layout)?;
         if steps.is_empty() {
             return Ok(());
         }
@@ -95,7 +85,7 @@ enum Step {
     Remove(PathBuf),
     Rename { from: PathBuf, to: PathBuf },
     Sync(PathBuf),
-    KeepEtcdOut(PathBuf),
+    Guard(PathBuf, fn(&Path) -> io::Result<()>),
 }
 
 impl Step {
@@ -104,14 +94,14 @@ impl Step {
             Self::Remove(path) => (path, remove(path)),
             Self::Rename { from, to } => (from, fs::rename(from, to)),
             Self::Sync(path) => (path, sync(path)),
-            Self::KeepEtcdOut(path) => (path, keep_etcd_out(path)),
+            Self::Guard(path, guard) => (path, guard(path)),
         };
         result.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     }
 }
 
 /// The steps that lead from the current state to the next one.
-fn next_steps(directory: &Path) -> io::Result<Vec<Step>> {
+fn next_steps(directory: &Path, layout: &Layout) -> io::Result<Vec<Step>> {
     let [part, ready, moving, log, new_log] =
         [PART, READY, MOVING, "wal", NEW_LOG].map(|name| directory.join(name));
     let sync_both = || [Step::Sync(log.clone()), Step::Sync(directory.into())];
@@ -122,15 +112,17 @@ fn next_steps(directory: &Path) -> io::Result<Vec<Step>> {
         // If the disk of the log isn't mounted, the old data may be all that is left.
         steps.push(Step::Sync(new_log));
         steps.extend(sync_both());
-        steps.extend(OLD.iter().map(|name| Step::Remove(directory.join(name))));
-        steps.push(Step::KeepEtcdOut(directory.into()));
+        steps.extend(
+            OLD.iter().chain(layout.of_data).map(|name| Step::Remove(directory.join(name))),
+        );
+        steps.push(Step::Guard(directory.into(), layout.guard));
         steps.extend(log_files(&log)?.into_iter().map(Step::Remove));
         steps.extend(sync_both());
         steps.push(Step::Rename { from: ready, to: moving });
     } else if moving.exists() {
         steps.extend(sync_both());
         steps.extend(moves(log_files(&new_log)?, &log));
-        steps.extend(moves(new_files(&moving)?, directory));
+        steps.extend(moves(new_files(&moving, layout)?, directory));
         steps.extend(sync_both());
         steps.extend([Step::Remove(new_log), Step::Remove(moving)]);
     }
@@ -145,11 +137,11 @@ fn moves(files: Vec<PathBuf>, into: &Path) -> impl Iterator<Item = Step> {
 }
 
 /// The entries of the new data directory that the real one needs, with `SUPER` last.
-fn new_files(staged: &Path) -> io::Result<Vec<PathBuf>> {
+fn new_files(staged: &Path, layout: &Layout) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(staged)? {
         let entry = entry?;
-        if ["LOCK", "wal", GUARD].iter().all(|kept| entry.file_name() != *kept) {
+        if ["LOCK", "wal"].iter().chain(layout.kept).all(|kept| entry.file_name() != *kept) {
             files.push(entry.path());
         }
     }
@@ -174,7 +166,7 @@ fn sync(directory: &Path) -> io::Result<()> {
 
 /// Keeps other processes from starting in a directory until the returned file is dropped. The
 /// storage has a lock of its own, but that one isn't held while the files are being replaced.
-pub(super) fn lock(directory: &Path) -> io::Result<Option<File>> {
+pub fn lock(directory: &Path) -> io::Result<Option<File>> {
     // A missing directory has nothing to replace, and the storage reports any other problem.
     let Ok(file) = File::open(directory) else { return Ok(None) };
     if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
@@ -188,7 +180,20 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::commands::data_dir::link_log;
+
+    const LAYOUT: Layout = Layout {
+        own: &[],
+        of_data: &["member/snap", "CAUGHT_UP"],
+        kept: &["member"],
+        guard: |directory| write(directory, &["member/snap"], ""),
+    };
+
+    fn link_log(directory: &Path, log: &Path) -> io::Result<()> {
+        fs::create_dir_all(directory)?;
+        fs::create_dir_all(log)?;
+        let link = directory.join("wal");
+        if link == log { Ok(()) } else { std::os::unix::fs::symlink(log, link) }
+    }
 
     const OLD_FILES: [&str; 6] =
         ["SUPER", "snapshots/1", "wal/1.wal", "wal/2.wal", "member/snap/db", "CAUGHT_UP"];
@@ -242,12 +247,12 @@ mod tests {
                 stage(&directory, build).unwrap();
                 let mut left = crash_after;
                 while left > 0 && is_pending(&directory) {
-                    for step in next_steps(&directory).unwrap().iter().take(left) {
+                    for step in next_steps(&directory, &LAYOUT).unwrap().iter().take(left) {
                         step.run().unwrap();
                         left -= 1;
                     }
                 }
-                finish(&directory).unwrap();
+                finish(&directory, &LAYOUT).unwrap();
                 assert_eq!(contents(&directory), expected, "{log}, step {crash_after}");
                 assert!(directory.join("member/snap").is_file());
                 assert!(!directory.join(NEW_LOG).exists());
@@ -266,7 +271,7 @@ mod tests {
         let fail = |staging: &Staging| {
             build(staging).and_then(|()| Err::<(), _>(io::Error::other("full")))
         };
-        assert_eq!(replace(&directory, fail).unwrap_err().to_string(), "full");
+        assert_eq!(replace(&directory, &LAYOUT, fail).unwrap_err().to_string(), "full");
         assert_eq!(contents(&directory), before);
     }
 
@@ -277,7 +282,7 @@ mod tests {
         stage(&directory, build).unwrap();
         fs::rename(root.path().join("other-disk"), root.path().join("unmounted")).unwrap();
         fs::create_dir(root.path().join("other-disk")).unwrap();
-        finish(&directory).unwrap_err();
+        finish(&directory, &LAYOUT).unwrap_err();
         assert_eq!(fs::read_to_string(directory.join("SUPER")).unwrap(), "old");
     }
 }

@@ -12,18 +12,19 @@ use std::path::Path;
 use rustix::fs::{CWD, Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
-use crate::commands::data_dir::OURS;
+use super::Layout;
 
 /// A user other than root, with a group.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Owner {
-    pub(super) user: u32,
+pub struct Owner {
+    /// The user's ID.
+    pub user: u32,
     group: u32,
 }
 
 impl Owner {
     /// The owner of a path, if that is not root and this process is.
-    pub(super) fn of(path: &Path) -> Option<Self> {
+    pub fn of(path: &Path) -> Option<Self> {
         let found = fs::metadata(path).ok()?;
         (rustix::process::geteuid().is_root() && found.uid() != 0)
             .then(|| Self { user: found.uid(), group: found.gid() })
@@ -32,9 +33,10 @@ impl Owner {
     /// Makes this user the owner of a data directory, of the files of `raftd` in it, and of the
     /// directories that were `made` for it. The error is a note for the operator, because the data
     /// is complete.
-    pub(super) fn give(self, directory: &Path, made: &[&Path]) -> Result<(), String> {
+    pub fn give(self, directory: &Path, layout: &Layout, made: &[&Path]) -> Result<(), String> {
         let give_made = |path: &&Path| open(CWD, path)?.map_or(Ok(()), |it| self.give_one(&it));
-        let given = made.iter().try_for_each(give_made).and_then(|()| self.give_data(directory));
+        let given =
+            made.iter().try_for_each(give_made).and_then(|()| self.give_data(directory, layout));
         given.map_err(|error| {
             let (Self { user, group }, directory) = (self, directory.display());
             format!(
@@ -44,10 +46,10 @@ impl Owner {
         })
     }
 
-    fn give_data(self, path: &Path) -> io::Result<()> {
+    fn give_data(self, path: &Path, layout: &Layout) -> io::Result<()> {
         let directory = File::open(path)?;
         open(&directory, "SUPER")?.ok_or(io::ErrorKind::NotFound)?;
-        for name in OURS {
+        for name in layout.own {
             open(&directory, name)?.map_or(Ok(()), |file| self.give_tree(&file))?;
         }
         self.give_one(&directory)?;
@@ -82,7 +84,7 @@ impl Owner {
 }
 
 /// A directory and those above it, as far as they do not exist.
-pub(super) fn missing(directory: &Path) -> Vec<&Path> {
+pub fn missing(directory: &Path) -> Vec<&Path> {
     directory.ancestors().take_while(|path| !path.exists()).collect()
 }
 
