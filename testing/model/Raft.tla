@@ -22,7 +22,7 @@ EXTENDS Integers, Sequences, FiniteSets
 CONSTANTS
     Node,       \* all nodes, as numbers from 1 on
     Initial,    \* the members that the group begins with
-    Founding    \* "unanimous", "majority", or "none" as in version 0.1
+    Founding    \* "unanimous", "majority" for a group known to be new, or "none"
 
 VARIABLES
     node,       \* the memory of each node

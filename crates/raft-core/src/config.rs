@@ -37,19 +37,12 @@ pub struct RaftConfig {
     joins: bool,
     /// The rule for bootstrapping a new group. See [`with_founding`](Self::with_founding).
     pub founding: Option<Founding>,
-    /// How long an initial member that has no log waits before it bootstraps a group. See
+    /// How long an empty initial member or a sole voter waits for calls from other members. See
     /// [`with_bootstrap_delay`](Self::with_bootstrap_delay).
     pub bootstrap_delay: Option<Duration>,
     /// The settings for automatic healing, which is off by default. See
     /// [`with_healing`](Self::with_healing).
     pub healing: Option<Healing>,
-    pub(crate) allows_downgrade: bool,
-    /// Whether a node that restarts as its group's only voter waits for `election_timeout_max`
-    /// before it elects itself.
-    ///
-    /// The wait matters if the node's disk could be an old copy from before you added more members.
-    /// Enabling [`Healing`] also enables this wait.
-    pub may_have_grown: bool,
     pub(crate) unix_seconds_at_zero: Option<u64>,
     /// The ID of this node's cluster. See [`with_cluster_id`](Self::with_cluster_id).
     pub cluster: ClusterId,
@@ -216,8 +209,6 @@ impl RaftConfig {
             founding: None,
             bootstrap_delay: None,
             healing: None,
-            allows_downgrade: false,
-            may_have_grown: false,
             unix_seconds_at_zero: None,
             cluster: ClusterId::default(),
             heartbeat_interval: Duration::from_millis(50),
@@ -294,24 +285,25 @@ impl RaftConfig {
     /// Sets the rule for bootstrapping a new group, and enables the checks for wiped and
     /// rolled-back disks.
     ///
-    /// Choose [`Founding::Unanimous`] unless the group must be able to bootstrap while an initial
-    /// member is down. `raft-runtime` defaults to [`Founding::Majority`]. If you use `raft-core`
-    /// directly and set no rule, the node bootstraps immediately and skips the checks.
+    /// `raft-runtime` defaults to [`Founding::Unanimous`], so you need this method only to choose
+    /// [`Founding::OnRequest`]. If you use `raft-core` directly and set no rule, the node
+    /// bootstraps immediately and skips the checks.
     #[must_use]
     pub const fn with_founding(mut self, founding: Founding) -> Self {
         self.founding = Some(founding);
         self
     }
 
-    /// Sets how long an initial member that has no log waits before it bootstraps a group.
+    /// Sets how long a node waits for calls from other members before it bootstraps a group, or
+    /// before it elects itself after a restart as the only voter.
     ///
-    /// If the member has lost its disk, its group may have added members that this configuration
-    /// doesn't list. The delay gives those members time to connect and show that the group exists.
-    /// A member that has a log never waits.
+    /// If the node's disk was lost or is an old copy, its group may have members that the node
+    /// doesn't know of. The delay gives those members time to connect and show that they have newer
+    /// data. A node whose log lists other voters never waits.
     ///
-    /// `raft-runtime` defaults to the time that its transport needs to reconnect, which is 1.2
-    /// seconds for TCP. If you use `raft-core` directly, there's no delay by default, and the
-    /// setting needs a [bootstrap rule](Self::with_founding).
+    /// `raft-runtime` defaults to the time that its transport needs to reconnect. For TCP, that's
+    /// 3.2 seconds, or 1.2 seconds on a loopback address. If you use `raft-core` directly, there's
+    /// no delay until you set one, and you also need a [bootstrap rule](Self::with_founding).
     #[must_use]
     pub const fn with_bootstrap_delay(mut self, delay: Duration) -> Self {
         self.bootstrap_delay = Some(delay);
@@ -326,23 +318,6 @@ impl RaftConfig {
     pub const fn with_healing(mut self, healing: Healing) -> Self {
         self.healing = Some(healing);
         self
-    }
-
-    /// Keeps the group's data in the formats of version 0.1, so that you can downgrade to that
-    /// version.
-    ///
-    /// While any member has this setting, the group's log gets no lineage ID (see
-    /// [`History`](crate::History)). Without that ID, the group may not detect lost writes or an
-    /// accidental second bootstrap.
-    #[must_use]
-    pub const fn allowing_downgrade_without_history(mut self) -> Self {
-        self.allows_downgrade = true;
-        self
-    }
-
-    /// Returns whether this node writes only data that version 0.1 can read.
-    pub const fn allows_downgrade(&self) -> bool {
-        self.allows_downgrade
     }
 
     /// Sets the wall-clock time that corresponds to [`Time::ZERO`](crate::Time::ZERO), in seconds

@@ -14,12 +14,10 @@ use crate::{Incarnation, NodeId};
 /// Use the same settings on all nodes. A leader that has no healing settings uses another member's.
 ///
 /// ```
-/// use raft_core::{Founding, Healing, RaftConfig};
+/// use raft_core::{Healing, RaftConfig};
 ///
 /// // If you add more members to these three voters, they become spares.
-/// let config = RaftConfig::new(1, vec![2, 3])
-///     .with_founding(Founding::Unanimous)
-///     .with_healing(Healing::default().with_voters_max(3));
+/// let config = RaftConfig::new(1, vec![2, 3]).with_healing(Healing::default().with_voters_max(3));
 /// assert!(config.validate().is_ok());
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -214,7 +214,7 @@ pub const REGISTRY: &[Mark] = &[
     rare("history-begun", "A leader assigns a lineage ID to identify its group's log."),
     rare(
         "founded-without-all",
-        "A majority of the initial members bootstrap a group without waiting for the rest.",
+        "A majority of the initial members bootstrap a group that is known to be new.",
     ),
     rare(
         "sender-unknown",
@@ -231,6 +231,9 @@ pub const REGISTRY: &[Mark] = &[
         "readmitted-after-going-back",
         "A follower whose disk was rolled back is allowed to vote again.",
     ),
+    rare("writes-proven-lost", "A member proves that a log lacks committed entries."),
+    rare("second-cluster-proven", "A replica finds out that it bootstrapped a second cluster."),
+    rare("wrong-log-kept", "An operator keeps a log that is proven wrong."),
     rare(
         "committed-entries-lost",
         "A follower discovers that the leader is missing a committed entry.",

@@ -7,6 +7,7 @@
 //!   notices.
 
 mod commands;
+mod moves;
 mod placement;
 mod receive;
 mod reports;
@@ -26,9 +27,9 @@ use crate::server_state::ServerState;
 use crate::state::RaftState;
 use crate::{
     Applied, ApplyJob, ApplyWhen, Captured, ConfigError, Counters, Deadline, DeadlineReason,
-    Decision, Fetch, Fetched, Founding, Incarnation, Load, Loaded, Member, Membership, Message,
-    NodeId, Notice, Peer, Persist, Persisted, RaftConfig, RefusedProposal, Restored, RoleCause,
-    Status, Ticket, Time, Trouble, Usage,
+    Decision, Fetch, Fetched, Incarnation, Load, Loaded, Member, Membership, Message, NodeId,
+    Notice, Peer, Persist, Persisted, RaftConfig, RefusedProposal, Restored, RoleCause, Status,
+    Ticket, Time, Trouble, Usage,
 };
 
 /// The Raft protocol state of one node in one group.
@@ -57,6 +58,7 @@ pub struct RaftNode {
     last_reported: Summary,
     /// Why the role changed in the present step, if it did.
     cause: Option<RoleCause>,
+    routes: moves::Routes,
 }
 
 impl RaftNode {
@@ -82,7 +84,8 @@ impl RaftNode {
         let role = Role::Follower(Follower::at_start(&mut server));
         let state = RaftState { server, role };
         let last_reported = Summary::new(&state);
-        Ok(Self { state, out: Outbox::default(), last_reported, cause: None })
+        let routes = moves::Routes::new();
+        Ok(Self { state, out: Outbox::default(), last_reported, cause: None, routes })
     }
 
     #[cfg(test)]
@@ -179,24 +182,49 @@ impl RaftNode {
         self.state.server.host.is_overloaded = is_overloaded;
     }
 
-    /// Whether this node has no log yet and is waiting for the end of its
-    /// [bootstrap delay](RaftConfig::with_bootstrap_delay).
+    /// Whether this node is an initial member without a log, or has started as the only voter, and
+    /// is waiting for the end of its [bootstrap delay](RaftConfig::with_bootstrap_delay).
     pub fn is_in_bootstrap_delay(&self) -> bool {
-        self.state.server.now < self.state.server.earliest_founding()
+        self.state.server.awaits_calls()
     }
 
-    /// Allows a node that uses [`Founding::OnRequest`] or [`Founding::MajorityOnRequest`] to
-    /// bootstrap its group.
+    /// Tells an empty or restored node that its group is new, so that a majority of the initial
+    /// members can bootstrap it while the others are down.
+    ///
+    /// Call this method only with proof, for example because an operator has restored the node, or
+    /// a cluster of running hosts has just assigned the group's ID. An empty disk is no proof. The
+    /// node doesn't store the confirmation.
+    pub const fn confirm_new_group(&mut self) {
+        self.state.server.confirm_new_group();
+    }
+
+    /// Allows a node that uses [`OnRequest`](crate::Founding::OnRequest) to bootstrap its group.
     pub fn allow_founding(&mut self) {
         if self.state.server.awaits_permission() {
-            let rule = &mut self.state.server.config.founding;
-            *rule = rule.map(Founding::allowed);
+            self.state.server.allow_founding();
             // A group of one has no rival to wait for.
             if self.state.server.is_lone_voter() && self.state.server.founding_at().is_some() {
                 self.review_admission();
                 self.campaign(self.state.server.now);
             }
         }
+    }
+
+    /// Takes back the permission to bootstrap, until the next call of
+    /// [`allow_founding`](Self::allow_founding). This does nothing once the node has had a leader.
+    pub fn revoke_founding(&mut self) {
+        self.state.server.revoke_founding();
+        self.review_admission();
+        self.finish();
+    }
+
+    /// Tells the node that the transport has refused a caller that may be a member of its group.
+    ///
+    /// A sole voter that has restarted and is still in its bootstrap delay can't rule out that the
+    /// caller has newer data, so it keeps waiting. Returns whether this node is such a voter.
+    pub fn handle_refused_call(&mut self, now: Time) -> bool {
+        self.advance(now);
+        self.state.server.prolong_wait_of_sole_voter(crate::start::REFUSED_CALL_TIME)
     }
 
     /// Tells the node that the connection to `peer` was lost, and that messages may have been lost

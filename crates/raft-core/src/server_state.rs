@@ -95,10 +95,9 @@ impl ServerState {
         let me = Peer { node: config.node_id(), incarnation };
         let mut rng = Rng::new(config.seed);
         // A bootstrapping disk writes its first membership before anything else.
-        let blank = restored.is_blank();
-        let members = config.initial_members();
-        let bootstrap = blank && !members.is_empty();
-        let created = bootstrap.then(|| Membership::bootstrap(members));
+        let initial = Membership::bootstrap(config.initial_members());
+        let restored = restored.with_initial_members(&initial);
+        let created = (restored.is_blank() && !initial.is_empty()).then_some(initial);
         let (hard, covered) = (restored.hard_state, restored.covered().index);
         // The nonce has its own generator, so that a seed gives the same timeouts as in version
         // 0.1.
@@ -261,9 +260,13 @@ impl ServerState {
         self.host.has_disk_space || self.host.uses_reserve.is_some_and(may_use_reserve)
     }
 
+    pub(crate) const fn avoids_leading(&self) -> bool {
+        self.host.avoids_leading || self.has_wrong_state()
+    }
+
     /// Whether this node leaves elections to the other voters. A lone voter has no others.
     pub(crate) fn declines_to_campaign(&self) -> bool {
-        self.host.avoids_leading && !self.is_lone_voter()
+        self.avoids_leading() && !self.is_lone_voter()
     }
 
     /// Whether this node lets one more election timeout pass. If the others elect no leader for two
@@ -276,7 +279,7 @@ impl ServerState {
 
     /// Whether a leader should transfer leadership to this node.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
-        self.host.has_disk_space && !self.host.avoids_leading && !self.replica.is_set_back()
+        self.host.has_disk_space && !self.avoids_leading() && !self.replica.is_set_back()
     }
 
     /// Whether this node is ready for more than it does: a voter to lead, and a learner to vote. A
@@ -320,7 +323,7 @@ impl ServerState {
         if is_unknown || !self.knows_its_promises() || !self.log.missing_entries().is_empty() {
             return false;
         }
-        self.is_voter() || self.is_voter_since_commit()
+        !self.awaits_calls() && (self.is_voter() || self.is_voter_since_commit())
     }
 
     /// Whether the committed membership, or a later one in the log, gives this node a vote.

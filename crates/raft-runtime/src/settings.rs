@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{env, fs, io};
 
 use bytes::Bytes;
-use raft_core::{ClockBound, ClusterId, ConfigError, Founding, RaftConfig};
+use raft_core::{ClockBound, ClusterId, ConfigError, RaftConfig};
 
 /// Loads a [`RaftConfig`] from files, strings, and environment variables.
 ///
@@ -197,6 +197,13 @@ impl Settings {
             if self.own.contains(&name.as_str()) {
                 continue;
             }
+            if name == "founding" {
+                violations.push(format!(
+                    "{origin}: the setting founding no longer exists; delete it, because a new \
+                     group now always waits for all of its initial members"
+                ));
+                continue;
+            }
             let Some((_, allowed, put)) = SETTINGS.iter().find(|(known, ..)| known == name) else {
                 let known = self.names().collect::<Vec<_>>().join(", ");
                 violations
@@ -270,7 +277,6 @@ const SETTINGS: &[(&str, &str, Put)] = &[
     ("address", "a host and a port, such as 10.0.0.4:7000", |_, value| address(value).map(drop)),
     ("join", SWITCH, |_, value| read::<bool>(value).map(drop)),
     setting!("cluster", COUNT, |value| read(value).map(ClusterId::new) => cluster),
-    setting!("founding", "unanimous or majority", founding => Some(founding)),
     setting!("bootstrap_delay", TIME, time => Some(bootstrap_delay)),
     ("healing", SWITCH, healing),
     ("voters_max", COUNT, voters_max),
@@ -300,14 +306,6 @@ const SETTINGS: &[(&str, &str, Put)] = &[
     setting!("waiting_reads_max", COUNT, read => limits.waiting_reads_max),
     setting!("forwarded_bytes_max", SIZE, size => limits.forwarded_bytes_max),
 ];
-
-fn founding(value: &str) -> Option<Founding> {
-    match value {
-        "unanimous" => Some(Founding::Unanimous),
-        "majority" => Some(Founding::Majority),
-        _ => None,
-    }
-}
 
 fn healing(config: &mut RaftConfig, value: &str) -> Option<()> {
     config.healing = read::<bool>(value)?.then(|| config.healing.unwrap_or_default());
@@ -388,7 +386,6 @@ mod tests {
                 SIZE => "7 GiB",
                 COUNT => "7",
                 SWITCH => "false",
-                _ if *name == "founding" => "unanimous",
                 other => other.split_once("such as ").map_or("7", |(_, example)| example),
             };
             let mut config = plain.clone();
@@ -400,6 +397,13 @@ mod tests {
                 assert_eq!(put(&mut config, nonsense), None, "{name} = {nonsense}");
             }
         }
+    }
+
+    #[test]
+    fn no_setting_chooses_the_bootstrap_rule() {
+        let wrong = Settings::new().text("a.conf", "id = 1\nfounding = majority").config();
+        let wrong = wrong.unwrap_err().to_string();
+        assert!(wrong.starts_with("a.conf:2: the setting founding no longer exists; delete it"));
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raft_runtime::{
-    Builder, Consistency, InMemoryStateMachine, Loopback, MemoryStorage, Raft, RaftConfig,
-    StartError, Storage as _, TcpConfig, TcpTransport, Transport, Trouble, bootstrap,
+    Builder, Consistency, FileStorage, InMemoryStateMachine, Loopback, MemoryStorage, NodeId, Raft,
+    RaftConfig, StartError, Storage as _, TcpConfig, TcpTransport, Transport, Trouble, bootstrap,
 };
 use tokio::time::Instant;
 
@@ -49,7 +49,7 @@ fn a_node_whose_port_is_in_use_leaves_its_storage_blank() {
     let transport =
         TcpTransport::new(TcpConfig::listening(taken.local_addr().unwrap().to_string()));
     let directory = tempfile::tempdir().unwrap();
-    let open = || raft_runtime::FileStorage::open(directory.path()).unwrap();
+    let open = || FileStorage::open(directory.path()).unwrap();
     let started = builder(alone(1), transport).storage(open()).start();
     assert!(matches!(started, Err(StartError::Transport(_))), "{started:?}");
     assert_eq!(open().identity(), None);
@@ -93,6 +93,49 @@ async fn the_first_member_of_a_grown_group_rejoins_after_losing_its_disk() {
     for node in later.iter().chain([&wiped]) {
         node.shutdown().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_members_wait_for_a_silent_one_until_it_is_taken_off_the_list() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let start = |members: &[u64]| {
+        [1, 2].map(|id: u64| {
+            let storage = FileStorage::open(directory.path().join(id.to_string())).unwrap();
+            let config = RaftConfig::new(id, members.to_vec());
+            builder(config, network.join()).storage(storage).start().unwrap()
+        })
+    };
+    let nodes = start(&[1, 2, 3]);
+    let waits = Trouble::WaitingForFounders { missing: vec![NodeId::new(3).unwrap()] };
+    until("node 1 names node 3", async || nodes[0].troubles().contains(&waits).then_some(())).await;
+    // This outlasts the time after which restored members would start with a majority.
+    let impatient = nodes[0].with_timeout(Duration::from_secs(1));
+    assert!(impatient.propose("key\0value").await.is_err());
+    for node in &nodes {
+        node.shutdown().await;
+    }
+
+    let nodes = start(&[1, 2]);
+    nodes[0].barrier(Consistency::Linearizable).await.unwrap();
+    for node in &nodes {
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sole_voter_that_restarts_gives_later_members_time_to_reconnect() {
+    let directory = tempfile::tempdir().unwrap();
+    let time_to_write = async |config| {
+        let (transport, started_at) = (TcpTransport::new(TcpConfig::default()), Instant::now());
+        let storage = FileStorage::open(directory.path()).unwrap();
+        let node = builder(config, transport).storage(storage).start().unwrap();
+        node.propose("key\0value").await.unwrap();
+        let time = started_at.elapsed();
+        node.shutdown().await;
+        time
+    };
+    time_to_write(alone(1).with_bootstrap_delay(Duration::ZERO)).await;
+    assert!(time_to_write(alone(1)).await > TcpConfig::default().redial_max);
 }
 
 #[test]

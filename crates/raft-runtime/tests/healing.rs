@@ -17,7 +17,6 @@ fn config(config: RaftConfig) -> RaftConfig {
         .with_voters_max(5)
         .with_exchange_after(Duration::from_millis(500));
     config
-        .with_founding(Founding::Unanimous)
         .with_healing(healing)
         .with_preferred_leaders(vec![1])
         .with_heartbeat_interval(Duration::from_millis(30))

@@ -16,17 +16,16 @@ use std::path::PathBuf;
 use raft_net::link::way_to_peers;
 use raft_runtime::remote::Listener;
 use raft_runtime::{
-    ConfigError, Founding, Keyring, Protection, RaftConfig, RealDisk, Settings, TcpConfig, Tls,
-    inspect,
+    ConfigError, Keyring, Protection, RaftConfig, RealDisk, Settings, TcpConfig, Tls, inspect,
 };
 
 use self::admin::AdminSettings;
 use self::values::{Values, is_address};
 use crate::backups::{BackupConfig, check_complete};
+use crate::data_dir::{FENCE, fence_of};
 use crate::error::ServiceError;
 use crate::error_chain::chain;
 use crate::logging::{LogFormat, LogLevel};
-use crate::recovery::fence::{FENCE, fence_of};
 
 /// The validated settings of one node. [`Service::config`](crate::Service::config) returns them.
 #[derive(Clone, Debug)]
@@ -187,10 +186,7 @@ fn raft(values: &mut Values<'_>, settings: Settings) -> Option<RaftConfig> {
         values.problems.push(problem.to_owned());
     }
     match settings.config() {
-        Ok(mut config) if values.problems.len() == known => {
-            config.founding.get_or_insert(Founding::Unanimous);
-            // An operator can add members at any time without updating `members`.
-            config.may_have_grown = true;
+        Ok(config) if values.problems.len() == known => {
             return Some(config);
         }
         Ok(_) => {}

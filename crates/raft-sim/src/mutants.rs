@@ -376,6 +376,9 @@ pub const REGISTRY: &[Mutant] = &[
         "A restored group serves data that has since been split off into another group.",
     ),
     mutant("G16", "DUR", "A group's last member leaves without recording the group's deletion."),
+    mutant("G17", "DUR", "Hosts with empty disks create a group while a member is silent."),
+    mutant("G18", "DUR", "A known group is created again while the nodes it moved to are down."),
+    mutant("G19", "DUR", "A host with an empty disk creates a group without waiting for callers."),
     mutant(
         "I1a",
         "ES LC",
@@ -405,8 +408,25 @@ pub const REGISTRY: &[Mutant] = &[
         "a vote must be delayed until the group has bootstrapped and the voter's disk has been \
          wiped; `raft-sim explore` finds this bug",
     ),
+    mutant("I2d", "ID DUR", "A majority of empty members bootstrap while the others are silent."),
+    mutant(
+        "I2e",
+        "ID DUR",
+        "An empty member bootstraps before later members have had time to call.",
+    ),
+    mutant("I2f", "ID DUR", "A sole voter that restarts leads before later members can call."),
     mutant("I3a", "ID DUR", "A member keeps voting after its disk was rolled back."),
     mutant("I3b", "ID DUR", "A replica discards committed entries that the leader has lost."),
+    mutant("I4a", "ID DUR", "A replica accepts proposals after its log is proven wrong."),
+    mutant("I4b", "ID DUR", "A replica forgets at a restart that its log is proven wrong."),
+    mutant(
+        "I4c",
+        "ID DUR",
+        "A leader keeps serving although a member proves that writes are lost.",
+    ),
+    mutant("J30", "LIVE", "A leftover member without a quorum stops a new cluster."),
+    mutant("J31", "LIVE", "A disk from before a membership change proves that writes are lost."),
+    mutant("J32", "ID", "A second cluster keeps serving beside the original."),
     mutant(
         "J1",
         "ID DUR",
@@ -439,12 +459,22 @@ pub const REGISTRY: &[Mutant] = &[
         "ID",
         "A single member bootstraps although incoming peer connections fail their handshakes.",
     ),
+    mutant("J10", "ID", "An empty member ignores backups if the operator expects a new cluster."),
+    mutant("J11", "ID", "Several empty members give an existing cluster no time to call."),
+    mutant("J12", "ID", "A node that can't probe ignores the callers that it has refused."),
+    mutant("J13", "LIVE", "A port scanner keeps a single member from ever bootstrapping."),
     mutant("J8", "ID", "A restored member starts next to an old cluster that has a quorum."),
     mutant(
         "J9",
         "ID",
         "A restored member assumes that a voter is empty because it knows the voter only through \
          a peer.",
+    ),
+    mutant("J20", "DUR", "The copy that a moved member has left behind gets a vote."),
+    mutant(
+        "J21",
+        "LIVE",
+        "A member that moves back with its newest disk is taken for an old copy.",
     ),
     mutant(
         "H1",

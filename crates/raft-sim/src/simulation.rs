@@ -35,6 +35,7 @@ mod snapshots;
 mod split_checks;
 pub(crate) mod splits;
 mod startups;
+mod verdicts;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -147,11 +148,12 @@ impl Simulation {
         parameters.groups = setup.groups.unwrap_or(parameters.groups);
         if setup.splitting.is_some() {
             // Version 0.1 cannot split.
-            parameters.founding = parameters.founding.or(Some(Founding::Majority));
+            parameters.founding = Some(Founding::Unanimous);
             (parameters.upgrades, parameters.records_disks) = (false, true);
             parameters.groups = setup.groups.unwrap_or(1) + NEW_GROUPS;
         }
         let has_past = setup.past_ppm > 0 && choices.chance(Site::Core, setup.past_ppm);
+        parameters.is_confirmed_new &= !has_past;
         let parameters = if has_past { parameters.with_past(&choices) } else { parameters };
         let mut parameters =
             if setup.fixed.is_regional { parameters.without_disturbance() } else { parameters };

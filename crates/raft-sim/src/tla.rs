@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::{self, Write as _};
 
 use raft_core::{
-    AppendResult, Ballot, Base, Body, EntryId, Founding, Incarnation, Index, Membership, Message,
-    NodeId, Persist, RaftState, Restored, Role, StateMachine, Term,
+    AppendResult, Ballot, Base, Body, EntryId, Incarnation, Index, Membership, Message, NodeId,
+    Persist, RaftState, Restored, Role, StateMachine, Term,
 };
 
 use crate::faults::parameters::Parameters;
@@ -22,7 +22,8 @@ use crate::{Choices, Plan, Script, runner};
 pub struct Recorder {
     nodes: u64,
     initial: u64,
-    founding: Option<Founding>,
+    /// The model's name for the rule of founding.
+    founding: &'static str,
     replicas: BTreeMap<NodeId, Replica>,
     /// The fields of each step.
     steps: Vec<String>,
@@ -118,7 +119,11 @@ impl Recorder {
         Self {
             nodes: parameters.machines,
             initial: parameters.nodes,
-            founding: parameters.founding.filter(|_| !parameters.upgrades),
+            founding: match (parameters.checks_from_the_start(), parameters.is_confirmed_new) {
+                (true, true) => "majority",
+                (true, false) => "unanimous",
+                (false, _) => "none",
+            },
             replicas: BTreeMap::new(),
             steps: Vec::new(),
             has_ended: false,
@@ -365,11 +370,7 @@ fn set(nodes: &BTreeSet<NodeId>) -> String {
 
 impl fmt::Display for Recorder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let founding = match self.founding {
-            Some(Founding::Majority) => "majority",
-            Some(_) => "unanimous",
-            None => "none",
-        };
+        let founding = self.founding;
         writeln!(f, "---- MODULE Run ----\nEXTENDS Trace")?;
         writeln!(f, "RunNode == 1..{}\nRunInitial == 1..{}", self.nodes, self.initial)?;
         writeln!(f, "RunFounding == \"{founding}\"\nRunSteps == <<")?;

@@ -6,39 +6,41 @@
 //!
 //! The member can't ask those that joined later, because it doesn't know them. Suppose that `n1`
 //! bootstraps alone, adds `n2` and `n3`, and loses its disk. Its configuration still lists only
-//! itself. But `n2` and `n3` keep dialing `n1`, so it waits for their calls before it decides.
+//! itself. But `n2` and `n3` keep dialing `n1`, so it waits for their calls before it decides. The
+//! same goes for an `n1` that restarts as the only voter, since its disk may be an old copy.
+//!
+//! A silent member may have the only copy of the data, so an empty member waits for all of them. A
+//! majority is enough only where something other than silence shows that the group is new: its host
+//! says so, or the group was made for this very disk, as in a split. A backup on the disk isn't
+//! enough, because a program may restore one whenever it finds its disk empty.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
-use super::peer_view::{Emptiness, PeerView, Source};
+use super::peer_view::{Emptiness, PeerView};
 use crate::history::Leadership;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
-use crate::{EntryId, History, HistoryId, Index, Membership, NodeId, Peer, Term, Time};
+use crate::{EntryId, History, HistoryId, Index, Membership, NodeId, Peer, Restored, Term, Time};
 
 /// The rule that decides when the initial members bootstrap, or *found*, a new group.
 ///
 /// A node with an empty disk can't tell whether its group is new or whether it has lost its data,
-/// so it asks the other initial members first. Under every rule, a node that finds data on a peer
-/// joins the existing group instead of bootstrapping.
+/// so it asks the other initial members first. It bootstraps only if all of them are empty, and no
+/// other member calls during the [bootstrap delay](crate::RaftConfig::with_bootstrap_delay).
 ///
 /// ```
 /// use raft_core::{Founding, RaftConfig};
 ///
-/// let config = RaftConfig::new(1, vec![2, 3]).with_founding(Founding::Unanimous);
-/// assert_eq!(config.founding, Some(Founding::Unanimous));
+/// let config = RaftConfig::new(1, vec![2, 3]).with_founding(Founding::OnRequest);
+/// assert_eq!(config.founding, Some(Founding::OnRequest));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Founding {
-    /// Bootstraps once a majority of the initial members confirm that they have no data.
-    ///
-    /// The majority first waits up to twice `election_timeout_max` for the other members to
-    /// respond. If a majority loses its disks while the other members are down, this rule
-    /// bootstraps a second, empty group.
-    Majority,
-    /// Bootstraps only when all initial members confirm that they have no data.
+    /// Bootstraps only when all initial members confirm that they have no data. This is the
+    /// default in `raft-runtime`.
     ///
     /// As long as one initial member still has its disk, this rule never bootstraps a second group,
     /// even if that member is unreachable.
@@ -49,19 +51,6 @@ pub enum Founding {
     /// Use this rule if you want to check for signs of an earlier group first, such as existing
     /// backups.
     OnRequest,
-    /// Like `Majority`, but this member counts toward the majority only after your application
-    /// calls `allow_founding` on it.
-    MajorityOnRequest,
-}
-
-impl Founding {
-    /// The rule after `allow_founding`.
-    pub(crate) const fn allowed(self) -> Self {
-        match self {
-            Self::Majority | Self::MajorityOnRequest => Self::Majority,
-            Self::Unanimous | Self::OnRequest => Self::Unanimous,
-        }
-    }
 }
 
 /// The progress of an empty initial member.
@@ -69,6 +58,10 @@ impl Founding {
 pub(super) struct Founder {
     pub(super) started_at: Time,
     ask_at: Time,
+    /// Until when a replica that started as the only voter waits for calls before it campaigns.
+    sole_voter_waits_until: Time,
+    /// Whether the host has confirmed that the group is new.
+    is_confirmed_new: bool,
     has_decided: bool,
     /// Whether this member has adopted a term in which no earlier disk of it can vote any more.
     pub(super) has_safe_term: bool,
@@ -76,7 +69,28 @@ pub(super) struct Founder {
 
 impl Founder {
     pub(super) const fn new(now: Time) -> Self {
-        Self { started_at: now, ask_at: now, has_decided: false, has_safe_term: false }
+        Self {
+            started_at: now,
+            ask_at: now,
+            sole_voter_waits_until: now,
+            is_confirmed_new: false,
+            has_decided: false,
+            has_safe_term: false,
+        }
+    }
+}
+
+impl Restored {
+    /// Forgets the stored initial members if they're all that this disk has, and the configuration
+    /// now lists others. This lets an operator drop a member that can't start for the first time.
+    pub(crate) fn with_initial_members(self, configured: &Membership) -> Self {
+        let is_replaced = |stored: &Membership| {
+            let is_initial = *stored == Membership::bootstrap(stored.members().clone());
+            is_initial && !stored.is_empty() && !configured.is_empty() && stored != configured
+        };
+        let created = self.created.clone().filter(is_replaced);
+        let has_nothing_else = created.is_some() && self == Self { created, ..Self::default() };
+        if has_nothing_else { Self::default() } else { self }
     }
 }
 
@@ -88,7 +102,7 @@ impl ServerState {
 
     /// Whether the application has yet to allow a founding.
     pub(crate) fn awaits_permission(&self) -> bool {
-        self.config.founding.is_some_and(|rule| rule != rule.allowed())
+        self.config.founding == Some(Founding::OnRequest)
     }
 
     /// Whether this empty replica may elect the first leader of its group.
@@ -100,10 +114,8 @@ impl ServerState {
 
     /// Whether this founder can tell that the candidate belongs to the founding of its group.
     pub(crate) fn founds_with(&self, candidate: NodeId, last: EntryId) -> bool {
-        let counts_on_this_disk = |known: &PeerView| {
-            matches!(known.source, Source::Report { counts_on_me: true, .. })
-                && known.records == Some(self.me.incarnation)
-        };
+        let counts_on_this_disk =
+            |known: &PeerView| known.counts_on_me && known.records == Some(self.me.incarnation);
         self.may_found()
             || self.replica.known.get(&candidate).is_some_and(counts_on_this_disk)
             || self.finishes_founding(last)
@@ -137,8 +149,7 @@ impl ServerState {
     /// The initial members that have not answered that they are empty and agree to found.
     pub(super) fn missing_founders(&self) -> Vec<NodeId> {
         let is_empty = |known: &PeerView| {
-            let objects = matches!(known.source, Source::Report { objects_to_founding: true, .. });
-            known.is_proven_empty() && !objects || self.is_founded_with_me(known)
+            known.is_proven_empty() && !known.objects_to_founding || self.is_founded_with_me(known)
         };
         let mut peers = self.peers();
         peers.retain(|peer| !self.replica.known.get(peer).is_some_and(is_empty));
@@ -159,10 +170,65 @@ impl ServerState {
         best.or_else(|| self.replica.showed_data.first().copied())
     }
 
-    /// When the bootstrap delay ends. That's the start of the process unless this is a founder.
-    pub(crate) fn earliest_founding(&self) -> Time {
-        let delay = self.config.bootstrap_delay.filter(|_| self.is_founder());
-        self.replica.founder.started_at.after(delay.unwrap_or_default())
+    /// When the members that this replica doesn't know of have had the time to call.
+    pub(super) fn end_of_bootstrap_delay(&self) -> Time {
+        self.replica.founder.started_at.after(self.config.bootstrap_delay.unwrap_or_default())
+    }
+
+    /// Keeps a replica that starts as the only voter from campaigning during the bootstrap delay.
+    /// Returns when that ends.
+    pub(crate) fn hold_sole_voter(&mut self) -> Time {
+        if self.is_lone_voter() {
+            self.replica.founder.sole_voter_waits_until = self.end_of_bootstrap_delay();
+        }
+        self.replica.founder.sole_voter_waits_until
+    }
+
+    /// Whether this replica is a founder or a sole voter that still gives later members time to
+    /// call.
+    pub(crate) fn awaits_calls(&self) -> bool {
+        self.now < self.replica.founder.sole_voter_waits_until
+            || self.is_founder() && self.now < self.end_of_bootstrap_delay()
+    }
+
+    /// Makes a restarted sole voter that still waits for calls go on waiting for `time`. Returns
+    /// whether this replica is one.
+    pub(crate) fn prolong_wait_of_sole_voter(&mut self, time: Duration) -> bool {
+        let until = self.replica.founder.sole_voter_waits_until;
+        let is_waiting = self.now < until && !self.is_founder();
+        if is_waiting {
+            self.replica.founder.sole_voter_waits_until = until.max(self.now.after(time));
+        }
+        is_waiting
+    }
+
+    /// Gives this member the permission to found. It asks its peers again at once, which shows
+    /// them its consent.
+    pub(crate) fn allow_founding(&mut self) {
+        (self.config.founding, self.replica.founder.ask_at) = (Some(Founding::Unanimous), self.now);
+    }
+
+    /// Takes back the permission of a founder, and the decision that rested on it.
+    pub(crate) fn revoke_founding(&mut self) {
+        if self.is_founder() {
+            self.config.founding = Some(Founding::OnRequest);
+            self.replica.founder.has_decided = false;
+        }
+    }
+
+    /// Records that the host knows the group to be new.
+    pub(crate) const fn confirm_new_group(&mut self) {
+        self.replica.founder.is_confirmed_new = true;
+    }
+
+    /// Whether this founder may go ahead although the `missing` initial members haven't agreed.
+    fn may_found_without(&self, missing: &[NodeId]) -> bool {
+        let founder = &self.replica.founder;
+        let is_recorded = self.membership.recorded(self.me.node) == Some(self.me.incarnation);
+        let is_known_new = founder.is_confirmed_new || is_recorded;
+        // The first entry records only the disks that have answered, so the others get some time.
+        let has_waited = self.now.since(founder.started_at) >= 2 * self.config.election_timeout_max;
+        is_known_new && has_waited && self.membership.has_quorum(|node| !missing.contains(&node))
     }
 
     /// Decides to found, or to help finish an interrupted founding, if the reports allow it.
@@ -172,20 +238,12 @@ impl ServerState {
         if !self.is_founder() || self.replica.founder.has_decided {
             return None;
         }
-        let missing = self.missing_founders();
-        let waited = self.now.since(self.replica.founder.started_at);
-        let has_waited = waited >= 2 * self.config.election_timeout_max;
-        // The group may have grown, so its later members get time to show their data. A group that
-        // heals grows by itself, so it gets that time even if the host has set no delay.
-        let awaits_calls =
-            self.now < self.earliest_founding() || self.config.healing.is_some() && !has_waited;
-        if self.awaits_permission() || awaits_calls && self.holder_of_data().is_none() {
+        let sees_data = self.holder_of_data().is_some();
+        if self.awaits_permission() || self.awaits_calls() && !sees_data {
             return None;
         }
-        let majority_may = self.config.founding == Some(Founding::Majority)
-            && has_waited
-            && self.membership.has_quorum(|node| !missing.contains(&node));
-        if self.holder_of_data().is_none() && (missing.is_empty() || majority_may) {
+        let missing = self.missing_founders();
+        if !sees_data && (missing.is_empty() || self.may_found_without(&missing)) {
             mark!("founded-without-all", !missing.is_empty());
             self.replica.founder.has_decided = true;
         } else if self.replica.founder.has_safe_term || self.unfinished_founding().is_none() {
@@ -201,7 +259,7 @@ impl ServerState {
     pub(crate) fn first_membership(&mut self) -> Option<Membership> {
         let is_first_leader = self.log.last() == EntryId::ZERO
             && self.accepts_history()
-            && self.replica.known.values().all(PeerView::accepts_history);
+            && self.replica.known.values().all(|known| known.accepts_history);
         let mut next = self.membership.clone();
         next.history = Some(match self.membership.history.clone() {
             Some(history) => Arc::new(history.continued_by(self.next_leadership())),

@@ -19,9 +19,9 @@ use crate::role::transition::{Ballot, Transition};
 use crate::server_state::ServerState;
 use crate::{
     AppendEntries, AppendEntriesResponse, AppendResult, Body, Deadline, DeadlineReason,
-    ElectionCause, EntryId, Epoch, Fetch, Index, InstallSnapshot, InstallSnapshotResponse, NodeId,
-    Notice, Payload, ProposeError, ReadError, ReadIndexResponse, ReadMode, RefusedProposal,
-    RoleCause, Round, Ticket, Time, Violation,
+    ElectionCause, Epoch, Fetch, Index, InstallSnapshot, InstallSnapshotResponse, NodeId, Notice,
+    Payload, ProposeError, ReadError, ReadIndexResponse, ReadMode, RefusedProposal, RoleCause,
+    Round, Ticket, Time, Violation,
 };
 
 /// The state of a follower.
@@ -66,14 +66,8 @@ impl Follower {
         let deadline = state.election_deadline();
         let is_alone =
             state.is_lone_voter() && (state.config.lease_reads.is_none() || state.has_led_alone());
-        // The disk may be from before the group grew, so later members get time to call.
-        let config = &state.config;
-        let may_have_grown = config.healing.is_some() || config.may_have_grown;
-        let waits =
-            may_have_grown && state.membership.id() != EntryId::ZERO && state.compares_histories();
-        let alone_at = if waits { state.now.after(config.election_timeout_max) } else { state.now };
-        let alone_at = alone_at.max(state.earliest_founding());
-        Self::new(None, if is_alone { alone_at } else { deadline })
+        let earliest = state.hold_sole_voter();
+        Self::new(None, if is_alone { earliest } else { deadline.max(earliest) })
     }
 
     /// Returns the current term's leader, if this follower has heard from it.

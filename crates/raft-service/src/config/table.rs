@@ -43,7 +43,6 @@ const NODE: &[Setting] = &[
     setting("members", "LIST", "Initial members, such as 1=10.0.0.1:7000,2=10.0.0.2:7000"),
     setting("join", SWITCH, "Wait to be added to an existing group instead of bootstrapping one"),
     setting("cluster", "NUMBER", "ID that keeps this cluster apart from others [default: 0]"),
-    setting("founding", "RULE", "Who must agree to bootstrap: unanimous (default) or majority"),
 ];
 
 #[rustfmt::skip]

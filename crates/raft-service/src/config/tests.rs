@@ -16,7 +16,6 @@ fn problems(text: &str) -> Vec<String> {
 #[test]
 fn the_defaults_are_safe() {
     let config = read(ALONE).unwrap();
-    assert_eq!(config.raft.founding, Some(Founding::Unanimous));
     assert_eq!(config.peers.listen, "127.0.0.1:7000");
     assert_eq!(config.peers.protection, Protection::ThisMachine);
     assert!(config.clients.is_none() && config.listen_monitoring.is_none());

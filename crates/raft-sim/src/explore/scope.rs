@@ -195,15 +195,8 @@ impl Scope {
 /// The settings of scripts that a scope can have. With `message=1` an append has one entry. With
 /// `founding=off` and `record=off` nodes take a wiped disk for the old one, as in the Raft paper.
 /// With `heal=1` the leader readmits a disk at the second heartbeat without contact.
-const SETTINGS: [&str; 7] = [
-    "heal=1",
-    "pre-vote=off",
-    "forwarding=off",
-    "founding=majority",
-    "founding=off",
-    "message=1",
-    "record=off",
-];
+const SETTINGS: [&str; 6] =
+    ["heal=1", "pre-vote=off", "forwarding=off", "founding=off", "message=1", "record=off"];
 
 impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -85,6 +85,7 @@ pub struct Swarm {
 /// All parameters of a run: a [`Swarm`], and those that were added after its release. Programs can
 /// construct a `Swarm`, so it gets no more fields.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is drawn on its own")]
 pub(crate) struct Parameters {
     pub(crate) swarm: Swarm,
     /// Ratio of the maximum to the minimum election timeout. With a large ratio, an isolated leader
@@ -98,6 +99,9 @@ pub(crate) struct Parameters {
     pub(crate) groups: usize,
     /// The rule of founding; `None` if all nodes behave as version 0.1 for ever.
     pub(crate) founding: Option<Founding>,
+    /// Whether hosts confirm that the group is new while no disk has been lost, as a host of many
+    /// groups does for a group that it has just created.
+    pub(crate) is_confirmed_new: bool,
     /// Whether the nodes begin as version 0.1, and are upgraded when they restart.
     pub(crate) upgrades: bool,
     pub(crate) habits: Vec<Habit>,
@@ -206,7 +210,7 @@ impl Parameters {
 
     /// Draws the parameters that a [`Swarm`] has no fields for.
     fn draw_around(swarm: Swarm, election_spread: u64, c: &Choices, fixed: &Fixed) -> Self {
-        let (founding, upgrades) = draw_version(c);
+        let (founding, is_confirmed_new, upgrades) = draw_version(c);
         let has_many_groups = c.chance(Site::Members, 340_000) && !fixed.is_regional;
         let groups = if has_many_groups { *c.pick(Site::Members, &[2, 2, 3, 4]) } else { 1 };
         let records_disks = founding.is_some() || !c.chance(Site::Members, 400_000);
@@ -219,6 +223,7 @@ impl Parameters {
             records_disks,
             groups,
             founding,
+            is_confirmed_new,
             upgrades,
             habits,
             healing,
@@ -325,6 +330,7 @@ impl Parameters {
         rows.push(("snapshot blob size in bytes".to_owned(), format!("{:?}", self.blob_bytes())));
         rows.push(("groups".to_owned(), self.groups.to_string()));
         rows.push(("bootstrap rule".to_owned(), format!("{:?}", self.founding)));
+        rows.push(("group is confirmed to be new".to_owned(), self.is_confirmed_new.to_string()));
         rows.push(("upgraded from version 0.1".to_owned(), self.upgrades.to_string()));
         rows.push(("healing".to_owned(), format!("{:?}", self.healing)));
         rows.push(("a member stays slow".to_owned(), self.has_slow_members.to_string()));
@@ -417,14 +423,15 @@ fn draw_healing(c: &Choices, swarm: &Swarm) -> Option<Healing> {
     Some(healing)
 }
 
-/// The rule of founding, and whether the nodes get it only by an upgrade.
-fn draw_version(c: &Choices) -> (Option<Founding>, bool) {
-    let (strict, majority) = (Some(Founding::Unanimous), Some(Founding::Majority));
+/// The rule of founding, whether hosts confirm that the group is new, and whether the nodes get the
+/// rule only by an upgrade.
+fn draw_version(c: &Choices) -> (Option<Founding>, bool, bool) {
+    let rule = Some(Founding::Unanimous);
     match c.choose(Site::Members, 10) {
-        0..=3 => (majority, false),
-        4..=6 => (strict, false),
-        7 => (majority, true),
-        _ => (None, false),
+        0..=1 => (rule, true, false),
+        2..=6 => (rule, false, false),
+        7 => (rule, true, true),
+        _ => (None, false, false),
     }
 }
 

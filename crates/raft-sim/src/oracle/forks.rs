@@ -1,6 +1,8 @@
 //! The moment from which Raft cannot keep its guarantees, because a disk that forgot takes part.
 
-use raft_core::{EntryId, Founding, HardState, Membership, NodeId, RaftNode, Role, Term, Trouble};
+use raft_core::{
+    EntryId, Founding, HardState, Membership, NodeId, RaftNode, Role, Term, Time, Trouble,
+};
 
 use super::members::{LostDisk, recorded};
 use super::{Check, Failure, Oracle};
@@ -20,12 +22,33 @@ pub(crate) enum Fork {
 pub(crate) struct Conduct {
     ballot: (Term, Option<NodeId>),
     has_founded: bool,
+    /// When the bootstrap delay of the process ends.
+    calls_until: Time,
+    has_started_alone: bool,
 }
 
 impl Conduct {
     /// The conduct of a process that starts with this term and vote.
     pub(crate) const fn new(hard: HardState) -> Self {
-        Self { ballot: (hard.term, hard.voted_for), has_founded: false }
+        let ballot = (hard.term, hard.voted_for);
+        Self { ballot, has_founded: false, calls_until: Time::ZERO, has_started_alone: false }
+    }
+
+    /// Notes when the bootstrap delay of a node that has just started ends.
+    pub(crate) fn awaiting_calls(self, raft: &RaftNode, calls_until: Time) -> Self {
+        let has_started_alone = raft.state().membership().has_quorum(|node| node == raft.id());
+        Self { calls_until, has_started_alone, ..self }
+    }
+
+    /// A first leader and a sole voter must give the members that they don't know time to call.
+    pub(crate) fn check_wait_for_calls(&self, raft: &RaftNode, now: Time) -> Check {
+        let leads_alone = self.has_started_alone && matches!(raft.state().role(), Role::Leader(_));
+        if now < self.calls_until && (leads_alone || leads_first(raft)) {
+            let node = raft.id();
+            let text = format!("{node} leads before later members have had the time to call");
+            return Err(Failure::on_node("one history", node, text));
+        }
+        Ok(())
     }
 
     /// Finds out whether the last step of a node has forked the group, and checks that the rule of
@@ -39,15 +62,13 @@ impl Conduct {
         let (node, state) = (raft.id(), raft.state());
         let (term, vote) = (state.current_term(), state.voted_for());
         let before = std::mem::replace(&mut self.ballot, (term, vote));
-        let leads_first = matches!(state.role(), Role::Leader(_))
-            && state.log().term_at(raft_storage::FIRST.index) == Some(term);
-        let founds = leads_first && !std::mem::replace(&mut self.has_founded, true);
+        let founds = leads_first(raft) && !std::mem::replace(&mut self.has_founded, true);
         if !oracle.has_lost_a_disk() || oracle.is_forked {
             return Ok(None);
         }
         // A first leader that counts only on disks from before each loss is just late.
         if founds && !oracle.records_only_first_disks(state.membership()) {
-            if founding == Some(Founding::Unanimous) {
+            if founding.is_some() {
                 oracle.check_founding(node)?;
             }
             return Ok(Some(Fork::Founding));
@@ -66,6 +87,13 @@ impl Conduct {
         let reenters = before.0 < term && term == past.term && past.has_campaigned;
         Ok((votes_blindly || follows_blindly || reenters).then_some(Fork::Forgetting))
     }
+}
+
+/// Whether this node leads the term in which its log began.
+fn leads_first(raft: &RaftNode) -> bool {
+    let state = raft.state();
+    matches!(state.role(), Role::Leader(_))
+        && state.log().term_at(raft_storage::FIRST.index) == Some(state.current_term())
 }
 
 impl Oracle {

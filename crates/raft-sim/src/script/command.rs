@@ -6,13 +6,14 @@
 //!                           uncommitted=200 (bytes) change settings, and so do record=on
 //!                           (incarnations), snapshot-every=4 and keep=2 (entries), lease=1000
 //!                           (ppm of drift) and prefer=n2,n1; joining=2: this many more nodes that
-//!                           wait to be added; founding=majority|unanimous (default off): nodes ask
-//!                           before they found, and the log has a history; jitter=off: all election
+//!                           wait to be added; founding=unanimous (default off): nodes ask before
+//!                           they found, and the log has a history; founding=confirmed: hosts also
+//!                           confirm that the group is new; jitter=off: all election
 //!                           timeouts are equal; apply=committed: nodes apply entries without
 //!                           waiting for their own disks; heal=500: the leader readmits a disk
 //!                           after this many milliseconds, and exchanges a voter after twice as
 //!                           many; voters=3: further members are spares; bootstrap-delay=300:
-//!                           an empty node waits this many milliseconds before it founds
+//!                           an empty node or a sole voter waits this many milliseconds for calls
 //! given n1 term=6 vote=n2 [1@1 2@4]
 //!                           gives a node a disk of an earlier life, and starts it anew
 //! campaign n1               asks for an election without waiting

@@ -47,7 +47,7 @@ impl Settings {
             ..mildest.swarm
         };
         let mut settings = Self {
-            parameters: Parameters { swarm, founding: None, ..mildest },
+            parameters: Parameters { swarm, founding: None, is_confirmed_new: false, ..mildest },
             records_disks: false,
             apply_when: ApplyWhen::Durable,
             bootstrap_delay: None,
@@ -85,8 +85,9 @@ impl Settings {
     }
 
     /// Sets the rule of founding, which needs recorded disks.
-    const fn set_founding(&mut self, founding: Founding) {
-        (self.parameters.founding, self.records_disks) = (Some(founding), true);
+    const fn set_founding(&mut self, is_confirmed_new: bool) {
+        (self.parameters.founding, self.records_disks) = (Some(Founding::Unanimous), true);
+        self.parameters.is_confirmed_new = is_confirmed_new;
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
@@ -100,8 +101,7 @@ impl Settings {
             ("record", "on" | "off") => self.records_disks = value == "on",
             ("apply", "committed") => self.apply_when = ApplyWhen::Committed,
             ("founding", "off") => self.parameters.founding = None,
-            ("founding", "majority") => self.set_founding(Founding::Majority),
-            ("founding", "unanimous") => self.set_founding(Founding::Unanimous),
+            ("founding", "unanimous" | "confirmed") => self.set_founding(value == "confirmed"),
             ("bootstrap-delay", millis) => {
                 self.bootstrap_delay = Some(Duration::from_millis(notation::number(millis)?));
             }

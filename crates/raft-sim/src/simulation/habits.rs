@@ -301,7 +301,9 @@ impl Simulation {
     /// Detects the moment from which Raft cannot keep its guarantees, before the node acts on it.
     pub(super) fn detect_fork(&mut self, machine: usize) -> Check {
         let oracle = &self.group.oracle;
+        let now = self.machines[machine].clock.at(self.now);
         let Some(process) = self.machines[machine].process_mut() else { return Ok(()) };
+        process.conduct.check_wait_for_calls(&process.raft, now)?;
         let founding = self.parameters.founding.filter(|_| !self.parameters.upgrades);
         let Some(fork) = process.conduct.review(oracle, &process.raft, founding)? else {
             return Ok(());
@@ -385,7 +387,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Describes a leader and a replica whose logs contradict each other, unless both report it.
+    /// Describes a leaderless member whose log contradicts a leader's, unless it reports that.
     pub(super) fn unreported_fork(&self) -> Option<String> {
         let running =
             || self.machines.iter().filter_map(|machine| Some((machine, machine.process()?)));
@@ -399,17 +401,17 @@ impl Simulation {
             let from = Peer { node: leader.id, incarnation: leader.incarnation? };
             let is_heard = is_heard && following.raft.admits(from);
             let lost = self.group.oracle.lacked_by(leader.id, other.id).filter(|_| is_heard)?;
-            let names = |trouble: &Trouble, node: NodeId| {
-                matches!(trouble, Trouble::TwoHistories { peer, .. } if *peer == node)
+            let names = |trouble: &Trouble| {
+                matches!(trouble, Trouble::TwoHistories { peer, .. } if *peer == leader.id)
                     || matches!(trouble, Trouble::LostWrites { holder, .. } if *holder == other.id)
             };
-            let both_say = leading.raft.troubles().iter().any(|it| names(it, other.id))
-                && following.raft.troubles().iter().any(|it| names(it, leader.id));
+            let is_known = following.raft.state().leader().is_some_and(|own| own != leader.id)
+                || following.raft.troubles().iter().any(names);
             let (leader, other) = (leader.id, other.id);
-            (!both_say).then(|| {
+            (!is_known).then(|| {
                 format!(
                     "{leader} leads without entry {lost}, which {other} knows to be committed, \
-                     and they do not both say so"
+                     and {other} does not say so"
                 )
             })
         })

@@ -5,9 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raft_core::{
-    EntryId, Founding, Membership, NodeId, ProgressMode, Promotion, RaftState, Role, Term,
-};
+use raft_core::{EntryId, Membership, NodeId, ProgressMode, Promotion, RaftState, Role, Term};
 
 use super::Simulation;
 use super::clients::{Client, Probe};
@@ -180,7 +178,7 @@ impl Simulation {
             disks.iter().filter(counts).map(|disk| machine_of(disk.node)).collect();
         // A member cannot know that an unreachable one is empty, or has lost its data, so it waits
         // for all.
-        let must_ask_all = self.parameters.founding == Some(Founding::Unanimous)
+        let must_ask_all = !self.parameters.is_confirmed_new
             || self.parameters.upgrades
             || oracle.has_lost_a_disk();
         let founders = if is_new && must_ask_all { self.parameters.nodes } else { 0 };
@@ -415,15 +413,16 @@ impl Simulation {
         Ok(())
     }
 
-    /// Checks a group that has forked. No service is demanded, but a leader that lacks committed
-    /// entries and the replica that has them must both report it.
+    /// Checks a group that has forked. No service is demanded, but a log that is proven wrong must
+    /// stop until the operator decides, and a replica that has the lost entries must report it.
     fn check_after_fork(&mut self, since: u64, deadline: u64) -> Check {
-        let unreported = self.unreported_fork();
+        let awaits_operator = self.resolve_stop()?;
+        let unreported = self.unreported_fork().or_else(|| self.unheeded_verdict());
         if let Some(text) = unreported.as_ref().filter(|_| self.now > deadline && self.all_run()) {
             return Err(Failure::new("one history", text.clone()));
         }
         let is_settled = self.now > since + 8 * self.election_max_ns() && unreported.is_none();
-        self.group.is_finished = is_settled || self.now > deadline;
+        self.group.is_finished = is_settled && !awaits_operator || self.now > deadline;
         if !self.group.is_finished {
             self.push(self.now + self.parameters.election_ns, Event::CheckLiveness);
         }

@@ -264,10 +264,20 @@ impl Simulation {
         let now = self.machines[machine].clock.at(self.now);
         // In half of the runs with a tiny limit of the log, that grows with the state.
         let free_bytes = config.snapshots.pinned_bytes_max % 2 * u64::MAX;
+        let calls_until = now.after(config.bootstrap_delay.unwrap_or_default());
         let mut raft = RaftNode::new(config, incarnation, restored, now).map_err(|error| {
             Failure::on_node("recovery", node, format!("{node} does not start: {error}"))
         })?;
         raft.allow_log_growth(free_bytes, 0);
+        // In a run with a past, an operator restores the members, as with `raftd restore`.
+        let is_restored_by_hand =
+            self.parameters.past.is_some() && raft.state().log().snapshot().is_some();
+        let is_just_created =
+            self.parameters.is_confirmed_new && !self.group.oracle.has_lost_a_disk();
+        if is_restored_by_hand || is_just_created {
+            raft.confirm_new_group();
+        }
+        let conduct = conduct.awaiting_calls(&raft, calls_until);
         let apply_when = self.choose_apply_when(machine, &mut applier);
         raft.set_apply_when(apply_when);
         let process = Process {
@@ -344,7 +354,8 @@ impl Simulation {
         let config = match self.founding_of(machine) {
             Some(founding) => {
                 config.healing = self.parameters.healing;
-                config.with_founding(founding)
+                let delay = config.election_timeout_max;
+                config.with_founding(founding).with_bootstrap_delay(delay)
             }
             None => config,
         };

@@ -5,7 +5,7 @@
 //! §9.6) and the refusal of votes while a leader is heard (§4.2.3) keep the nodes that do not hear
 //! the leader from disturbing it.
 
-use raft_core::{Founding, NodeId, Role};
+use raft_core::{NodeId, Role};
 
 use super::Simulation;
 use super::network::NetworkProfile;
@@ -52,10 +52,8 @@ impl Simulation {
             return;
         }
         let is_bridge = self.choices.chance(Site::Swarm, 500_000);
-        // The unanimous rule would wait for ever for the initial members that cannot be reached.
-        if is_bridge && self.parameters.founding == Some(Founding::Unanimous) {
-            self.parameters.founding = Some(Founding::Majority);
-        }
+        // Otherwise the nodes would wait forever for the initial members that they can't reach.
+        self.parameters.is_confirmed_new |= is_bridge;
         let far = self.parameters.heartbeat_ns * 2 / 5;
         let mut ways = [[0; 3]; 3];
         for (from, way) in ways.iter_mut().enumerate() {

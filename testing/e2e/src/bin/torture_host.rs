@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use raft_runtime::remote::Listener;
 use raft_runtime::{
-    Consistency, FileOptions, FileStorage, Founding, GroupHost, GroupId, Halted, NodeId, Outcome,
-    RaftConfig, Replicated, SnapshotPolicy,
+    Consistency, FileOptions, FileStorage, GroupHost, GroupId, Halted, NodeId, Outcome, RaftConfig,
+    Replicated, SnapshotPolicy,
 };
 use raft_server::config::Config;
 use raft_tests::torture::{GROUPS, MANY_GROUPS, NOT_APPLIED, Registers, SEGMENTS_MAX, remote_port};
@@ -51,7 +51,6 @@ async fn main() -> Result<(), Failure> {
     let hosts = ids.zip(flags.initial_cluster.values().map(|urls| address(&urls[0]))).collect();
     let mut config =
         RaftConfig::join_at(flags.member_id().get(), address(&flags.listen_peer_urls[0]))
-            .with_founding(Founding::Unanimous)
             .with_heartbeat_interval(flags.heartbeat_interval)
             .with_election_timeout(flags.election_timeout, 2 * flags.election_timeout)
             .with_snapshots(SnapshotPolicy { entries: 30, keep_entries: 10, ..Default::default() });

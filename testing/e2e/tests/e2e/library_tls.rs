@@ -185,12 +185,11 @@ fn transport(listen: &str, tls: Tls) -> TcpTransport {
 
 /// Node 1 can't tell whether node 2 is an application, or was added after its disk was copied.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unknown_caller_stops_a_sole_voter_only_before_its_election() {
+async fn an_unknown_caller_holds_up_a_sole_voter_only_before_its_election() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::lease());
     let root = Authority::new(dir.path(), "root", None);
     let [first, second] = [0, 1].map(|it| format!("127.0.0.1:{}", ports.peer(it)));
-    let start_first = |mut config: RaftConfig| {
-        config.may_have_grown = true;
+    let start_first = |config: RaftConfig| {
         let node = Raft::builder(config).storage(FileStorage::open(dir.path().join("1")).unwrap());
         let transport = transport(&first, for_host(&root, "first", "127.0.0.1"));
         node.transport(transport).replicate(Counter::default()).unwrap()
@@ -214,12 +213,14 @@ async fn an_unknown_caller_stops_a_sole_voter_only_before_its_election() {
     member.raft().shutdown().await;
     drop(member);
 
-    let wait = Duration::from_mins(5);
-    let member = start_first(alone.with_election_timeout(wait, 2 * wait));
-    let reason = eventually("node 1 stops", async || member.raft().stop_reason().ok_or("it runs"));
-    let reason = reason.await;
+    let member = start_first(alone.with_bootstrap_delay(Duration::from_secs(4)));
+    let trouble = eventually("node 1 waits", async || member.raft().troubles().pop().ok_or("no"));
+    let reason = trouble.await.to_string();
     assert!(reason.contains("this disk may be an old copy"), "{reason}");
     caller.raft().shutdown().await;
+    eventually("node 1 leads", async || member.raft().leader().ok_or("it waits")).await;
+    member.propose(1).await.unwrap();
+    member.raft().shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -109,6 +109,68 @@ fn several_founders_that_are_all_empty_wait_for_later_members_too() {
     assert_eq!([1199, 1200].map(may_found), [false, true]);
 }
 
+/// Whether a member founds after a minute in which only node 2 has answered, with a state like its
+/// own.
+fn founds_without_node_3(start: impl Fn() -> ServerState) -> bool {
+    let mut state = start();
+    state.is_answered(peer(2), &start().report());
+    state.at_millis(60_000).decide_founding();
+    state.may_found()
+}
+
+#[test]
+fn a_majority_founds_only_a_group_that_is_known_to_be_new() {
+    let confirmed = || {
+        let mut state = founder();
+        state.confirm_new_group();
+        state
+    };
+    assert!(!founds_without_node_3(founder));
+    assert!(founds_without_node_3(confirmed));
+}
+
+#[test]
+fn a_founder_that_loses_its_permission_decides_again() {
+    let mut state = founder();
+    (2..=3).for_each(|id| _ = state.is_answered(peer(id), &founder().report()));
+    let steps: [fn(&mut ServerState); 3] =
+        [ServerState::allow_founding, ServerState::revoke_founding, ServerState::allow_founding];
+    let may_found = |step: fn(&mut ServerState)| {
+        step(&mut state);
+        state.decide_founding();
+        state.may_found()
+    };
+    assert_eq!(steps.map(may_found), [true, false, true]);
+}
+
+#[test]
+fn a_sole_voter_that_restarts_waits_for_calls_and_longer_after_a_refused_one() {
+    let config = config().with_bootstrap_delay(DELAY);
+    let mut node = RaftNode::new(config, peer(1).incarnation, disk(group(1)), Time::ZERO).unwrap();
+    let end = Time::ZERO.after(DELAY);
+    node.campaign(Time::ZERO);
+    assert_eq!((node.deadline().at, node.state().current_term().get()), (end, 1));
+    let mut called = node.clone();
+    assert!(called.handle_refused_call(Time::ZERO));
+    let terms = [node, called].map(|mut node| {
+        node.handle_timeout(end);
+        node.state().current_term().get()
+    });
+    assert_eq!(terms, [2, 1]);
+}
+
+#[test]
+fn the_configuration_replaces_the_initial_members_only_on_a_disk_that_has_nothing_else() {
+    let members = |term| {
+        let five = RaftConfig::new(1, Vec::from([2, 3, 4, 5])).initial_members();
+        let mut disk =
+            Restored { created: Some(Membership::bootstrap(five)), ..Restored::default() };
+        disk.hard_state.term = Term::new(term);
+        started(disk).membership.members().len()
+    };
+    assert_eq!([0, 1].map(members), [3, 5]);
+}
+
 #[test]
 fn the_first_entry_records_no_disk_that_was_in_a_working_group() {
     let is_recorded = |report| {
