@@ -26,7 +26,6 @@ pub mod http {
 /// Earlier path of [`commands::recover`](crate::commands::recover).
 pub mod recover {
     pub use crate::commands::recover::*;
-    pub use crate::commands::recover::{output as show, survey as report, write as act};
     pub use crate::error_chain::chain;
 }
 

@@ -7,7 +7,8 @@ use raft_runtime::{Identity, StartError};
 
 use crate::admin::AdminError;
 use crate::backups::RestoreError;
-use crate::recovery::fence::Fence;
+use crate::data_dir::{DirectoryError, Fence};
+use crate::recovery::RecoverError;
 
 /// An error of any type, as an application's task returns it.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -35,7 +36,7 @@ pub enum ServiceError {
     /// A recovery has replaced the data directory.
     #[error(
         "data directory {path} was recovered into {}; set data_dir to that directory, or if it is \
-         missing, run recover again",
+         missing or unfinished, run recover again",
         .fence.into.display()
     )]
     Recovered {
@@ -104,5 +105,21 @@ impl ServiceError {
     /// Returns a function for `map_err` that says what could not be done.
     pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         |source| Self::Io { what: what.into(), source }
+    }
+}
+
+impl From<DirectoryError> for ServiceError {
+    fn from(error: DirectoryError) -> Self {
+        if let DirectoryError::Storage(error) = error {
+            return Self::Start(StartError::Storage(error));
+        }
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<RecoverError> for ServiceError {
+    fn from(error: RecoverError) -> Self {
+        let text = error.to_string();
+        if error.exit_status() == 2 { Self::Refused(text) } else { Self::Failed(text) }
     }
 }

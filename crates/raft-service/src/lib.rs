@@ -48,6 +48,7 @@ pub mod monitoring;
 mod node;
 pub mod open_files;
 pub mod recovery;
+pub mod restore;
 mod service;
 pub mod shutdown;
 pub mod systemd;

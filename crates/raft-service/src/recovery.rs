@@ -1,5 +1,4 @@
-//! The parts of a recovery from quorum loss, which a service's `recover` command and
-//! `raftd recover` share.
+//! Recovers from quorum loss, for a service's `recover` command and for `raftd recover`.
 //!
 //! Suppose that three of five members lose their disks. The other two can't elect a leader, so one
 //! of them has to become the only member of a new cluster. Choosing the wrong one loses writes, and
@@ -11,20 +10,41 @@
 //! 3. It [`compare`]s the logs, and refuses if another log is newer or if a quorum still exists.
 //!    The operator reads the result as a plan ([`output`]).
 //! 4. It copies its log into a new directory with a new cluster ID ([`next_cluster`]), and puts a
-//!    [`fence`] on the old directory.
+//!    [`Fence`](crate::data_dir::Fence) on the old directory.
+//!
+//! [`Recovery::run`] takes steps 2 to 4.
 
 pub mod compare;
-pub mod fence;
+mod copy;
+mod error;
 pub mod output;
 pub mod probes;
+mod run;
+pub mod successor;
 pub mod survey;
 mod term;
-pub mod unused;
 
 use raft_runtime::{ClusterId, Identity, Membership, NodeId};
 use sha1::{Digest as _, Sha1};
 
+pub use self::copy::{Plan, Recovered, history_of, open};
+pub use self::error::RecoverError;
+pub use self::run::{End, Findings, Outcome, Recovery, survey_stopped};
 pub use self::term::first_term;
+use crate::data_dir::Layout;
+
+/// What a recovery has to know about the program that it runs in.
+#[derive(Debug)]
+pub struct Program {
+    /// The program's files.
+    pub layout: &'static Layout,
+    /// How the program writes IDs.
+    pub ids: IdFormat,
+    /// What lost writes mean for the program's clients.
+    pub client_advice: &'static str,
+    /// How to give the command the peer certificates.
+    pub tls_advice: &'static str,
+}
 
 /// Returns the ID of the cluster that a recovery creates from the disk `old`.
 ///

@@ -1,5 +1,4 @@
-//! Checks the data directory before a member uses it: data of etcd, the log's place, and
-//! permissions.
+//! What `raftd` adds to [`raft_service::data_dir`]: its files, etcd's data, and the log's place.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -8,11 +7,31 @@ use std::path::{Path, PathBuf};
 
 use raft_service::data_dir::{Layout, is_of_system, list, log_files};
 
-use crate::commands::guard::{GUARD, keep_etcd_out};
-use crate::commands::recover::write::{AUDIT, FENCE};
+use crate::commands::guard::{GUARD, is_only_guard, keep_etcd_out};
 use crate::member::marker::{CAUGHT_UP, CORRUPT, FORCED, JOINED, VALUE_FILES};
 use crate::member::remembered::{self, NAME, TOKEN};
 use crate::shell::quote_path;
+
+/// The directory of the self-signed certificates.
+pub(crate) const FIXTURES: &str = "fixtures";
+
+/// What `raftd` adds to the files of the storage.
+pub(crate) const LAYOUT: Layout = Layout {
+    marker: "RESTORING",
+    of_data: &["member/snap", "member/wal", CAUGHT_UP, VALUE_FILES, CORRUPT, JOINED],
+    copied: &[CORRUPT, VALUE_FILES],
+    of_member: &[NAME, TOKEN, FORCED],
+    kept: &[GUARD, FIXTURES, LOG_OWNER],
+    is_foreign,
+    guard: keep_etcd_out,
+};
+
+/// Whether an entry of a data directory has etcd's data, or links to another member's log.
+fn is_foreign(entry: &Path) -> bool {
+    let directory = entry.parent().unwrap_or(entry);
+    (entry.ends_with(GUARD) && !is_only_guard(directory))
+        || (entry.ends_with("wal") && other_log_owner(directory).is_some())
+}
 
 /// Whether a member of etcd keeps its data here, and none of raftd does: an empty store beside it
 /// would look to clients as if everything was deleted.
@@ -121,14 +140,7 @@ pub(crate) fn claim_log(directory: &Path) -> io::Result<()> {
     if !link.is_symlink() {
         return Ok(());
     }
-    let is_same = |one: &Path, other: &Path| {
-        let id = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-        id(one) == id(other)
-    };
-    if let Some(owner) = remembered::read(&link, LOG_OWNER).map(PathBuf::from)
-        && !is_same(&owner, directory)
-        && is_same(&owner.join("wal"), &link)
-    {
+    if let Some(owner) = other_log_owner(directory) {
         return Err(io::Error::other(format!(
             "this log belongs to the data directory {}, and a copy of that directory cannot share \
              it; if you moved the member here permanently, run: rm {}",
@@ -139,6 +151,14 @@ pub(crate) fn claim_log(directory: &Path) -> io::Result<()> {
     // The member must be able to start on a full disk.
     _ = remembered::write(&link, LOG_OWNER, &directory.canonicalize()?.to_string_lossy());
     Ok(())
+}
+
+/// Returns the other data directory that uses the log which this one links to.
+fn other_log_owner(directory: &Path) -> Option<PathBuf> {
+    let id = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    let link = directory.join("wal");
+    let owner = PathBuf::from(remembered::read(&link, LOG_OWNER)?);
+    (id(&owner) != id(directory) && id(&owner.join("wal")) == id(&link)).then_some(owner)
 }
 
 /// Removes `wal` from a data directory, if the operator has moved or copied the log to `target`.
@@ -179,35 +199,6 @@ fn are_copies(old: &[PathBuf], new: &[PathBuf]) -> io::Result<bool> {
     }
     Ok(old.len() == new.len())
 }
-
-/// What `raftd` adds to the files of the storage.
-pub(crate) const LAYOUT: Layout = Layout {
-    own: &OURS,
-    of_data: &["member/snap", "member/wal", CAUGHT_UP, VALUE_FILES, CORRUPT, JOINED],
-    kept: &[GUARD],
-    guard: keep_etcd_out,
-};
-
-/// The names that a member creates in its data directory.
-const OURS: [&str; 17] = [
-    "LOCK",
-    "SUPER",
-    "SUPER.new",
-    "wal",
-    "snapshots",
-    "quarantine",
-    "fixtures",
-    GUARD,
-    NAME,
-    TOKEN,
-    FORCED,
-    CAUGHT_UP,
-    VALUE_FILES,
-    CORRUPT,
-    JOINED,
-    FENCE,
-    AUDIT,
-];
 
 #[cfg(test)]
 mod tests {

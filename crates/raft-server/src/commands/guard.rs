@@ -16,7 +16,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use raft_runtime::{RealDisk, inspect};
-use raft_service::recovery::unused;
+use raft_service::data_dir::has_no_entries;
 
 use crate::member::join::newest_membership;
 use crate::member::marker::CAUGHT_UP;
@@ -84,7 +84,7 @@ pub(crate) fn deleted_guard(directory: &Path) -> Option<PathBuf> {
     let file = if guard.is_dir() { guard.join(FILE) } else { guard };
     let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
     let is_unguarded = is_missing(&file) && is_missing(&directory.join(NEW_GUARD));
-    let has_data = || directory.join("SUPER").exists() && !unused::has_no_entries(directory);
+    let has_data = || directory.join("SUPER").exists() && !has_no_entries(directory);
     (is_unguarded && has_had_guard(directory) && has_data()).then_some(file)
 }
 

@@ -1,51 +1,37 @@
 //! `raftd recover`: creates a new cluster from one surviving member after a majority of the members
 //! are permanently lost.
 //!
-//! Without `--unsafe-forget-lost-members`, the command only prints a plan, which shows the
-//! surviving logs, the members that still respond, and what may be lost. The plan and the actual
-//! recovery are based on the same comparison. The command refuses to recover if the cluster still
-//! has a quorum or if another survivor has a more up-to-date log.
-//!
-//! Recovery writes a new data directory and leaves the data in the old one unchanged. At the end,
-//! it *fences* the old directory, which means adding a file that prevents `raftd` from starting
-//! there.
-//!
-//! The recovered member uses a new cluster ID with its peers, although clients still see the old
-//! ID. If a lost member comes back, its connections are rejected, and both members log the
-//! rejection.
+//! [`raft_service::recovery`] does the work. This module adds the flags, the JSON output, and the
+//! checks of corrupted values and alarms.
 
 pub(super) mod in_place;
-pub mod output;
 mod replay;
-pub mod write;
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
-use raft_runtime::{
-    FileStorage, GroupId, NodeId, Protection, SnapshotError, StartError, Storage as _,
-    StorageError, Tls,
+use raft_runtime::{FileStorage, NodeId, Protection, Tls};
+use raft_service::recovery::{
+    End, Findings, IdFormat, Outcome, Program, RecoverError, Recovered, Recovery, output,
+    survey_stopped,
 };
-use raft_service::data_dir::owner::{Owner, missing};
-use raft_service::recovery::fence::DirectoryError;
-use raft_service::recovery::probes::{ProbeFailure, addresses, probe_all};
-pub use raft_service::recovery::{compare, survey};
 
-use self::compare::{Comparison, Evidence, compare};
-use self::replay::Losses;
-use self::survey::Report;
-use self::write::{Fence, Plan, Recovered, act, check_free, fence_of, with_suffix};
-use crate::clock;
 use crate::commands::data_dir::LAYOUT;
+use crate::commands::progress::Progress;
 use crate::config::ConfigError;
 use crate::config::go_flags::{self, Flag, Kind};
-use crate::config::ids::MemberId;
 use crate::error_chain::chain;
+use crate::member::marker::CORRUPT;
 use crate::shell::quote_path;
+
+const PROGRAM: Program = Program {
+    layout: &LAYOUT,
+    ids: IdFormat::Hexadecimal,
+    client_advice: "clients may have seen writes that the new cluster does not have",
+    tls_advice: "pass raftd's --peer-cert-file, --peer-key-file, and --peer-trusted-ca-file",
+};
 
 /// The help text for `raftd recover`.
 pub const HELP: &str = "\
@@ -82,7 +68,7 @@ newer than the survivors' data, use 'raftd restore'.
   --to 'DIR.recovered'
         New data directory, which must be empty or not exist. Its disk needs space for a copy of
         the log and the snapshot. The old directory keeps its data, but gets a file named
-        RECOVERED that prevents raftd from starting there.
+        RECOVERED that prevents raftd from starting there. Required if DIR is a mount point.
   --peer-cert-file, --peer-key-file, --peer-trusted-ca-file
         If the members use TLS for peer traffic, pass all three with the same values as for raftd.
   --accept-damaged-values
@@ -126,8 +112,8 @@ pub enum Task {
         survivors: Vec<PathBuf>,
         /// The members to abandon even though something still responds at their addresses.
         lost: BTreeSet<NodeId>,
-        /// The path of the new data directory.
-        to: PathBuf,
+        /// The path of the new data directory, if it's not the default.
+        to: Option<PathBuf>,
         /// Whether the result is printed as JSON.
         is_json: bool,
         /// Whether to write the new data directory. If this is `false`, only the plan is printed.
@@ -202,20 +188,13 @@ impl RecoverOptions {
         if !parsed.problems.is_empty() {
             return Err(ConfigError { violations: parsed.problems });
         }
-        // A slash at the end would put the new directory into the old one.
-        let data_dir: PathBuf = data_dir.components().collect();
         let task = if is_survey {
             Task::Survey
         } else {
-            let to = parsed.text("to").map(|to| Path::new(to).components().collect());
-            // The result belongs beside the directory, also if that is given as `.`.
-            let named = data_dir.canonicalize().ok().filter(|_| data_dir.file_name().is_none());
             Task::Recover {
                 survivors,
                 lost,
-                to: to.unwrap_or_else(|| {
-                    with_suffix(named.as_ref().unwrap_or(&data_dir), ".recovered")
-                }),
+                to: parsed.text("to").map(|to| Path::new(to).components().collect()),
                 is_json: parsed.is_on("json"),
                 is_act: parsed.is_on("unsafe-forget-lost-members"),
             }
@@ -228,158 +207,6 @@ impl RecoverOptions {
             task,
         })
     }
-}
-
-/// Why the recovery failed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum RecoverError {
-    /// The directory is not a data directory.
-    #[error("{0} is not a raftd data directory: its SUPER file is missing or unreadable")]
-    NoDirectory(PathBuf),
-    /// A running member is using the data directory.
-    #[error("{}", describe_running(.0))]
-    Running(StorageError),
-    /// The data directory is corrupted.
-    #[error(
-        "data directory {directory} is corrupted and was not changed: {damage}; recover from \
-         another survivor, or restore a backup"
-    )]
-    Damaged {
-        /// The directory.
-        directory: PathBuf,
-        /// A description of the corruption.
-        damage: String,
-    },
-    /// An entry in the log can't be applied because it needs a corrupted value.
-    #[error(
-        "{0}; recover from another survivor and omit this member's report, or use \
-         --accept-data-loss to drop the writes that cannot be applied"
-    )]
-    Inapplicable(String),
-    /// The data directory has already been recovered.
-    #[error(
-        "data directory {directory} was already recovered into {}, which belongs to cluster {}; \
-         start the member with --data-dir={}",
-        .fence.into.display(),
-        .fence.cluster,
-        quote_path(&.fence.into)
-    )]
-    Fenced {
-        /// The directory.
-        directory: PathBuf,
-        /// The fence, which names the new directory.
-        fence: Fence,
-    },
-    /// A server at a member's address uses TLS, but no peer certificates were given.
-    #[error(
-        "the server at {address} uses TLS and may be a running member; pass raftd's \
-         --peer-cert-file, --peer-key-file, and --peer-trusted-ca-file"
-    )]
-    Encrypted {
-        /// The server's address.
-        address: String,
-    },
-    /// A probe of a member's address failed, but the failure doesn't prove that the member is down.
-    #[error(
-        "cannot tell whether member {member} is still running at {address}: {cause}; check the \
-         peer certificates, or if the member is permanently down, add --lost {member}"
-    )]
-    Unidentified {
-        /// The member.
-        member: MemberId,
-        /// The member's address.
-        address: String,
-        /// Why the probe failed.
-        cause: String,
-    },
-    /// A survivor's report can't be read.
-    #[error("{file}: {fault}")]
-    Report {
-        /// The file.
-        file: PathBuf,
-        /// What is wrong with the report.
-        fault: String,
-    },
-    /// The new directory already exists and is not empty.
-    #[error("{0} is not empty; choose another directory with --to, or move its files away")]
-    NotEmpty(PathBuf),
-    /// The record of earlier recoveries is unreadable.
-    #[error(
-        "cannot read the record of earlier recoveries in {path}; move the file away to start a new \
-         record"
-    )]
-    Audit {
-        /// The file.
-        path: PathBuf,
-    },
-    /// A file or directory cannot be read or written.
-    #[error("{path}: {error}")]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// The operating system's error.
-        error: io::Error,
-    },
-    /// Writing the new data directory failed partway through.
-    #[error(
-        "cannot finish writing {part}: {error}; nothing else was changed, so you can run the \
-         command again"
-    )]
-    Refound {
-        /// The incomplete directory.
-        part: PathBuf,
-        /// What went wrong.
-        error: Box<StartError>,
-    },
-}
-
-impl RecoverError {
-    /// The exit status of the program: 2 for a refusal, 1 for a failure.
-    fn exit_status(&self) -> u8 {
-        match self {
-            Self::Running(_)
-            | Self::Inapplicable(_)
-            | Self::Damaged { .. }
-            | Self::Fenced { .. }
-            | Self::Report { .. } => 2,
-            Self::NoDirectory(_)
-            | Self::NotEmpty(_)
-            | Self::Encrypted { .. }
-            | Self::Unidentified { .. }
-            | Self::Audit { .. }
-            | Self::Io { .. }
-            | Self::Refound { .. } => 1,
-        }
-    }
-}
-
-impl From<ProbeFailure> for RecoverError {
-    fn from(failure: ProbeFailure) -> Self {
-        match failure {
-            ProbeFailure::Encrypted { address } => Self::Encrypted { address },
-            ProbeFailure::Unidentified { member, address, cause } => {
-                Self::Unidentified { member: member.get().into(), address, cause }
-            }
-            ProbeFailure::Runtime(error) => Self::Io { path: "tokio".into(), error },
-        }
-    }
-}
-
-impl From<DirectoryError> for RecoverError {
-    fn from(error: DirectoryError) -> Self {
-        match error {
-            DirectoryError::NotEmpty(path) => Self::NotEmpty(path),
-            DirectoryError::Io { path, error } => Self::Io { path, error },
-        }
-    }
-}
-
-fn describe_running(error: &StorageError) -> String {
-    let StorageError::Locked { path, holder } = error else { return error.to_string() };
-    // The lock file has the id in decimal, which no command of raftd shows or takes.
-    let process = holder.split(", node ").next().unwrap_or(holder);
-    StorageError::Locked { path: path.clone(), holder: process.to_owned() }.to_string()
 }
 
 /// Runs the command and prints the result. Returns the exit status.
@@ -414,8 +241,7 @@ pub struct CommandOutput {
 
 /// Prints the report to stdout and a summary to stderr.
 fn survey(directory: &Path) -> Result<CommandOutput, RecoverError> {
-    refuse_running(directory)?;
-    let report = survey_directory(directory)?;
+    let report = survey_stopped(directory)?;
     let facts = match &report.log {
         Ok(log) => output::facts(&report, log),
         Err(damage) => format!("unreadable: {damage}"),
@@ -432,15 +258,6 @@ fn survey(directory: &Path) -> Result<CommandOutput, RecoverError> {
     Ok(CommandOutput { out: report.encode(), status: 0 })
 }
 
-fn survey_directory(directory: &Path) -> Result<Report, RecoverError> {
-    Report::of(directory, clock::unix_seconds())
-        .map_err(|_| RecoverError::NoDirectory(directory.into()))
-}
-
-fn refuse_running(directory: &Path) -> Result<(), RecoverError> {
-    survey::check_stopped(directory).map_err(RecoverError::Running)
-}
-
 /// Compares the survivors' logs, performs the recovery if requested, and returns the output to
 /// print.
 ///
@@ -449,150 +266,66 @@ fn refuse_running(directory: &Path) -> Result<(), RecoverError> {
 /// Returns a [`RecoverError`] if the command fails. If the comparison finds a reason to refuse the
 /// recovery, you get `Ok` instead, with the reason in the output and an exit status of 2.
 pub fn recover(options: &RecoverOptions) -> Result<CommandOutput, RecoverError> {
-    let owner = Owner::of(&options.data_dir.join("SUPER"));
-    let result = compare_and_act(options, owner);
-    // Even a comparison that changes no data may add a segment to the log.
-    if matches!(options.task, Task::Recover { .. }) {
-        give(owner, &options.data_dir, &[]);
-    }
-    result
-}
-
-/// Lets the user of the service open a directory in which root has written.
-fn give(owner: Option<Owner>, directory: &Path, made: &[&Path]) {
-    if let Some(Err(note)) = owner.map(|owner| owner.give(directory, &LAYOUT, made)) {
-        _ = writeln!(io::stderr(), "raftd recover: warning: {note}");
-    }
-}
-
-fn compare_and_act(
-    options: &RecoverOptions,
-    owner: Option<Owner>,
-) -> Result<CommandOutput, RecoverError> {
-    let RecoverOptions { data_dir, protection, accepts_damage, task, .. } = options;
-    let Task::Recover { survivors, lost, to, is_json, is_act } = task else {
-        return survey(data_dir);
+    let Task::Recover { survivors, lost, to, is_json, is_act } = &options.task else {
+        return survey(&options.data_dir);
     };
-    survey_directory(data_dir)?;
-    if let Some(fence) = fence(data_dir)?.filter(|fence| fence.into.exists()) {
-        return Err(RecoverError::Fenced { directory: data_dir.clone(), fence });
-    }
-    let _progress = super::progress::Progress::of("recover");
-    let mut source = open(data_dir, *accepts_damage)?;
-    // Read it again, now that the directory is locked and cannot change.
-    let report = survey_directory(data_dir)?;
-    let log = report
-        .log
-        .clone()
-        .map_err(|damage| RecoverError::Damaged { directory: data_dir.clone(), damage })?;
-    let brought = read_reports(survivors)?;
-    let surveyed = brought.iter().map(|(_, report)| report.node()).chain([report.node()]);
-    let stopped = surveyed.chain(lost.iter().copied()).collect();
-    let answers = probe_all(&addresses(&log, &brought), &stopped, protection)?;
-    let losses = accepts_damage.then(|| losses_of(options, &mut source)).transpose()?;
-    let cut = losses.as_ref().and_then(|losses| Some(losses.cut.as_ref()?.0));
-    let evidence =
-        Evidence { own: &report, log: &log, brought: &brought, answers: &answers, lost, cut };
-    let found = compare(&evidence);
-    let mut document = output::document(&evidence, &found);
-    let mut text = output::describe(&evidence, &found);
-    let is_corrupt = data_dir.join(crate::member::marker::CORRUPT).exists();
-    document["corrupt"] = is_corrupt.into();
+    let recovery = Recovery {
+        program: &PROGRAM,
+        data_dir: &options.data_dir,
+        to: to.as_deref(),
+        survivors,
+        lost,
+        protection: &options.protection,
+        accepts_damage: options.accepts_damage,
+        is_confirmed: *is_act,
+    };
+    let _progress = Progress::of("recover");
+    let warn = |note| _ = writeln!(io::stderr(), "raftd recover: warning: {note}");
+    let Outcome { text, mut document, to, end } =
+        recovery.run(|source| check(options, source), &warn)?;
+    let cluster = if let End::Done(done) = &end { Some(done.cluster.to_string()) } else { None };
+    document["to"] = to.display().to_string().into();
+    document["recovered"] = cluster.is_some().into();
+    document["newCluster"] = cluster.into();
+    let out = if *is_json { format!("{document:#}\n") } else { text + &next(&end, &to) };
+    Ok(CommandOutput { out, status: if end == End::Refused { 2 } else { 0 } })
+}
+
+/// Finds out whether the survivor has an alarm, and what it loses to corrupted values.
+fn check(options: &RecoverOptions, source: &mut FileStorage) -> Result<Findings, RecoverError> {
+    let mut findings = Findings::default();
+    let is_corrupt = options.data_dir.join(CORRUPT).exists();
+    findings.fields.insert("corrupt".into(), is_corrupt.into());
     if is_corrupt {
-        text.push_str(
+        findings.text.push_str(
             "warning    this member has a CORRUPT alarm, which recovery does not clear; if \
              possible, recover from another survivor and omit this member's report\n",
         );
     }
-    if let Some(losses) = &losses {
-        document["acceptsDamagedValues"] = true.into();
-        document["damagedValues"] = losses.values.into();
-        text.push_str(&losses.describe());
+    if !options.accepts_damage {
+        return Ok(findings);
     }
-    let may_act = found.refusals.is_empty();
-    let done = if *is_act && may_act {
-        let (from, compared) = (std::path::absolute(data_dir), document.clone());
-        let from = from.map_err(|error| RecoverError::Io { path: data_dir.clone(), error })?;
-        let to = std::path::absolute(to);
-        let to = to.map_err(|error| RecoverError::Io { path: data_dir.clone(), error })?;
-        let now = clock::unix_seconds();
-        let salvaged_to = accepts_damage.then_some(found.last);
-        let plan = Plan { from: &from, to: &to, term: found.term, now, compared, salvaged_to };
-        let made = missing(&to);
-        let done = act(&mut source, &plan)?;
-        give(owner, &to, &made);
-        Some(done)
-    } else {
-        check_free(to)?;
-        None
-    };
-    document["to"] = to.display().to_string().into();
-    document["recovered"] = done.is_some().into();
-    document["newCluster"] = done.as_ref().map(|done| done.cluster.to_string()).into();
-    text.push_str(&next(&found, done.as_ref(), to));
-    let out = if *is_json { format!("{document:#}\n") } else { text };
-    Ok(CommandOutput { out, status: if may_act { 0 } else { 2 } })
-}
-
-/// Finds out what a member with damaged values loses.
-fn losses_of(options: &RecoverOptions, source: &mut FileStorage) -> Result<Losses, RecoverError> {
     let losses = replay::losses(source).map_err(|error| RecoverError::Io {
         path: options.data_dir.clone(),
         error: io::Error::other(format!("cannot replay the log: {}", chain(&*error))),
     })?;
+    findings.fields.insert("acceptsDamagedValues".into(), true.into());
+    findings.fields.insert("damagedValues".into(), losses.values.into());
+    findings.text.push_str(&losses.describe());
     match losses.cut {
         Some((_, why)) if !options.accepts_loss => Err(RecoverError::Inapplicable(why)),
-        Some(_) | None => Ok(losses),
+        cut => Ok(Findings { cut: cut.map(|(last, _)| last), ..findings }),
     }
 }
 
-/// Locks and opens a survivor, and reads the snapshot that its log begins after: the log was read
-/// when it was opened.
-fn open(directory: &Path, accepts_damage: bool) -> Result<FileStorage, RecoverError> {
-    let damaged = |error: &dyn std::error::Error| RecoverError::Damaged {
-        directory: directory.into(),
-        damage: chain(error),
-    };
-    let mut source = FileStorage::open(directory).map_err(|error| {
-        if matches!(error, StorageError::Locked { .. }) {
-            return RecoverError::Running(error);
-        }
-        damaged(&error)
-    })?;
-    let restored = source.restore(GroupId::ZERO).map_err(|error| damaged(&error))?;
-    if let Some(snapshot) = restored.snapshot {
-        let read = |has_values| {
-            let manager = Arc::new(source.snapshots()?);
-            let mut data = if has_values {
-                manager.open_source(GroupId::ZERO, snapshot.id)?
-            } else {
-                manager.open_without_blobs(GroupId::ZERO, &snapshot)?
-            };
-            while data.next_chunk()?.is_some() {}
-            Ok::<_, SnapshotError>(())
-        };
-        read(!accepts_damage).map_err(|error| {
-            let remedy = "; copy snapshots/*.blobs from another survivor, or skip the unreadable \
-                          values with --accept-damaged-values";
-            let damage = chain(&error) + if read(false).is_ok() { remedy } else { "" };
-            RecoverError::Damaged { directory: directory.into(), damage }
-        })?;
-    }
-    Ok(source)
-}
-
-fn fence(directory: &Path) -> Result<Option<Fence>, RecoverError> {
-    fence_of(directory).map_err(|error| RecoverError::Io { path: directory.into(), error })
-}
-
-fn next(found: &Comparison, done: Option<&Recovered>, to: &Path) -> String {
+fn next(end: &End, to: &Path) -> String {
     let to = quote_path(to);
-    match done {
-        None if !found.refusals.is_empty() => "nothing was changed\n".to_owned(),
-        None => format!(
+    match end {
+        End::Refused => "nothing was changed\n".to_owned(),
+        End::Planned => format!(
             "next       nothing was changed; to write {to}, add --unsafe-forget-lost-members\n"
         ),
-        Some(Recovered { cluster, number, last, entry }) => format!(
+        End::Done(Recovered { cluster, number, last, entry }) => format!(
             "done       {to} has all entries up to {last} and belongs to cluster {cluster} \
              (recovery {number}); entry {entry} makes this member the only voter\n\
              next       start raftd with --data-dir={to} and its usual flags except --wal-dir, \
@@ -600,15 +333,6 @@ fn next(found: &Comparison, done: Option<&Recovered>, to: &Path) -> String {
              directories\n"
         ),
     }
-}
-
-fn read_reports(files: &[PathBuf]) -> Result<Vec<(String, Report)>, RecoverError> {
-    let read = |file: &PathBuf| {
-        let fault = |fault| RecoverError::Report { file: file.clone(), fault };
-        let text = fs::read_to_string(file).map_err(|error| fault(error.to_string()))?;
-        Ok((file.display().to_string(), Report::decode(&text).map_err(fault)?))
-    };
-    files.iter().map(read).collect()
 }
 
 #[cfg(test)]

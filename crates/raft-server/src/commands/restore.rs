@@ -11,14 +11,10 @@
 //! old one even if you use the same flags. Members of the old cluster can't join it, and neither
 //! can an initial member that wasn't restored.
 //!
-//! The data directory must be empty, apart from the files of a member that never got a log entry.
-//! Until the whole backup has been verified and decoded, the restore adds only value files and a
-//! marker file, which prevents a member from starting after an interrupted restore. Everything is
-//! synced to disk before the result is printed.
+//! This module reads the flags and the backup. [`raft_service::restore`] writes the directory.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -28,21 +24,14 @@ pub use raft_archive::Point;
 use raft_backup::{Backup, Fault, HASH_BYTES, Hash, verify};
 use raft_etcd::{DatabaseError, MemberError, Outdated, check_path};
 use raft_kv::Values;
-use raft_runtime::port::{HardState, Persist};
-use raft_runtime::{
-    ClusterId, FileStorage, GroupId, Membership, RaftConfig, SnapshotError, StartError,
-    StateMachine as _, Storage as _, StorageError, Term, bootstrap,
-};
-use raft_service::data_dir::owner::{Owner, missing};
-use raft_service::recovery::{first_term, unused};
+use raft_runtime::{ClusterId, Membership, RaftConfig, SnapshotError, StateMachine as _, Term};
+use raft_service::data_dir::{DataDir, DirectoryError, check_empty};
+use raft_service::restore::{NewMember, Restore};
 use sha2::{Digest as _, Sha256};
 
-use self::empty::{OF_FIRST_START, SNAPSHOTS, check_empty, has_only_values};
 use self::etcd::TakenOver;
 use self::files::Files;
-use crate::clock;
 use crate::commands::data_dir::{LAYOUT, link_log};
-use crate::commands::guard::keep_etcd_out;
 use crate::commands::huge_pages::Loading;
 use crate::commands::progress::Progress;
 use crate::commands::serve::raft_config;
@@ -51,13 +40,11 @@ use crate::config::ids::{self, MemberId};
 use crate::config::memory::Memory;
 use crate::config::{ClusterState, Config, ConfigError};
 use crate::member::join::MemberIdentity;
-use crate::member::marker::{self, RESTORING};
 use crate::member::state_machine::Machine;
 use crate::member::switch_to_files;
 
 pub(super) mod convert;
 pub mod drill;
-mod empty;
 mod etcd;
 pub(super) mod files;
 mod point;
@@ -74,7 +61,7 @@ Usage:
 
 Restores a backup into the data directory of one member of a new cluster. Run it for every member
 with the same backup, --initial-cluster, and --initial-cluster-token. Then start each member with
-the flags that you restored it with.
+the flags that you restored it with. If the command is interrupted, run it again.
 
 FILE is a snapshot from 'raftctl snapshot save' or 'etcdctl snapshot save', taken from raftd or
 from etcd 3.4 to 3.7. URL is a cluster's --backup-url. By default, the newest state at URL is
@@ -96,8 +83,8 @@ large backup go straight to disk, so they don't have to fit in memory.
   --data-dir
         Data directory to create. It must be empty or not exist.
   --bump-revision '0'
-        Add this number to the revision and compact all earlier revisions. Clients that saw
-        revisions newer than the backup then get the error 'required revision has been compacted'.
+        Add this number to the revision and compact all earlier revisions. Only scripts written for
+        etcd need it, because a restored cluster never reuses a revision.
   --mark-compacted 'false'
         Has no effect, because --bump-revision always compacts earlier revisions.
   --skip-hash-check 'false'
@@ -377,43 +364,16 @@ pub enum RestoreError {
     #[error(
         "{0}; --wal-dir is for the new member's log, so pass etcd's log as --from-etcd-wal-dir"
     )]
-    LogNotEmpty(Box<Self>),
+    LogNotEmpty(DirectoryError),
     /// `--bump-revision` would overflow the revision.
     #[error("--bump-revision is too large: the revision would overflow")]
     Revision,
-    /// The data directory is not empty.
-    #[error(
-        "data directory {directory} is not empty (found {found}); choose another directory, or \
-         move its files away"
-    )]
-    NotEmpty {
-        /// The directory.
-        directory: PathBuf,
-        /// One of the files that the directory contains.
-        found: PathBuf,
-    },
-    /// The data directory cannot be read.
-    #[error("data directory {directory}: {error}")]
-    Directory {
-        /// The directory.
-        directory: PathBuf,
-        /// The operating system's error.
-        error: io::Error,
-    },
+    /// The data directory isn't empty, or can't be written.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
     /// The files that hold large values can't be written or read.
     #[error("{0}")]
     Values(#[from] SnapshotError),
-    /// The data directory cannot be written.
-    #[error("{0}")]
-    Storage(StorageError),
-    /// The restore failed and left an incomplete data directory.
-    #[error("data directory {directory} is incomplete: {error}; remove it and restore again")]
-    Found {
-        /// The directory.
-        directory: PathBuf,
-        /// What went wrong.
-        error: Box<StartError>,
-    },
 }
 
 fn describe_fault(fault: &Fault) -> String {
@@ -490,33 +450,10 @@ impl Restored {
 ///
 /// # Errors
 ///
-/// Returns a [`RestoreError`] if the restore fails. Files are left in the data directory only if
-/// the failure was a write error.
+/// Returns a [`RestoreError`] if the restore fails. It leaves no data in the directory then.
 pub fn restore(options: &RestoreOptions) -> Result<Restored, RestoreError> {
-    let Config { data_dir, wal_dir, .. } = &*options.config;
-    let place = std::path::absolute(data_dir).unwrap_or_default();
-    let mut made = missing(&place);
-    if place.join(RESTORING).exists() && Owner::of(&place).is_none() {
-        // An interrupted restore has made the directory, and has not given it away.
-        made.push(&place);
-    }
-    let owner = place.ancestors().nth(made.len()).and_then(Owner::of);
-    made.extend(wal_dir.iter().flat_map(|log| missing(log).into_iter().chain([log.as_path()])));
-    let mut restored = write_directory(options, &NewCluster::of_flags(&options.config))?;
-    restored
-        .notes
-        .extend(match owner.map(|owner| (owner.user, owner.give(data_dir, &LAYOUT, &made))) {
-        Some((user, Ok(()))) => Some(format!(
-            "the files are owned by user {user}, who also owns the destination directory"
-        )),
-        Some((_, Err(note))) => Some(note),
-        None => place.parent().and_then(Owner::of).map(|Owner { user, .. }| {
-            format!(
-                "the files are owned by root; if raftd runs as user {user}, run chown -R {user} on \
-                 them"
-            )
-        }),
-    });
+    let (mut restored, restore) = write_directory(options, &NewCluster::of_flags(&options.config))?;
+    restored.notes.extend(restore.finish()?);
     Ok(restored)
 }
 
@@ -536,23 +473,23 @@ impl NewCluster {
     }
 }
 
-fn write_directory(options: &RestoreOptions, new: &NewCluster) -> Result<Restored, RestoreError> {
+/// Writes the member's data. It takes effect when the caller finishes the returned restore.
+fn write_directory(
+    options: &RestoreOptions,
+    new: &NewCluster,
+) -> Result<(Restored, Restore), RestoreError> {
     let config = &options.config;
-    check_empty(&config.data_dir)?;
-    // The log that the data directory links to has just been checked with it.
+    // The log that the data directory links to is checked with it.
     let linked = config.data_dir.join("wal").canonicalize().ok();
     let is_other = |log: &&PathBuf| linked.is_none() || log.canonicalize().ok() != linked;
     if let Some(log) = config.wal_dir.as_ref().filter(is_other) {
-        check_empty(log).map_err(|error| {
-            if options.is_etcd_data_dir {
-                RestoreError::LogNotEmpty(Box::new(error))
-            } else {
-                error
-            }
+        check_empty(log, &LAYOUT).map_err(|error| {
+            if options.is_etcd_data_dir { RestoreError::LogNotEmpty(error) } else { error.into() }
         })?;
     }
     let _loading = Loading::begin();
-    let (Source { machine, origin, term, mut hash, mut notes }, _lock) = read_marked(options)?;
+    let mut restore = Restore::begin(&config.data_dir, &LAYOUT)?;
+    let Source { machine, origin, term, mut hash, mut notes } = load(options, &restore)?;
     if options.is_for_mirror {
         machine.mirror.begin(&machine.store);
         // A member that was restored without the flag has another state, and must not join.
@@ -570,36 +507,21 @@ fn write_directory(options: &RestoreOptions, new: &NewCluster) -> Result<Restore
     let parent = ids::restored_half(&hash, options.bump_revision);
     let cluster = ClusterId::new(u128::from(parent) << 64 | u128::from(new.id));
     let member = new.member;
-    unused::discard(&config.data_dir, &OF_FIRST_START)
-        .map_err(|error| RestoreError::Directory { directory: config.data_dir.clone(), error })?;
-    if let Some(log) = &config.wal_dir {
-        let linked = link_log(&config.data_dir, log);
-        linked.map_err(|error| RestoreError::Directory { directory: log.clone(), error })?;
-    }
-    let mut storage = FileStorage::open(&config.data_dir).map_err(RestoreError::Storage)?;
-    keep_etcd_out(&config.data_dir)
-        .map_err(|error| RestoreError::Directory { directory: config.data_dir.clone(), error })?;
-    let unfinished = |error| {
-        let directory = config.data_dir.clone();
-        RestoreError::Found { directory, error: Box::new(error) }
-    };
     let raft = RaftConfig::new(member.get(), Vec::new())
         .with_members(new.membership.members().clone())
         .with_cluster_id(cluster);
-    let snapshot = bootstrap(&mut storage, &raft, &machine).map_err(unfinished)?;
-    let term = first_term(term, clock::unix_millis());
-    let state = HardState { term, voted_for: None, commit: snapshot.last_included.index };
-    storage
-        .persist(&[(GroupId::ZERO, Persist::unnumbered(state, None, Vec::new()))])
-        .and_then(|()| storage.close())
-        .map_err(|error| unfinished(StartError::Storage(error)))?;
-    marker::write(&config.data_dir, RESTORING, false)
-        .map_err(|error| RestoreError::Directory { directory: config.data_dir.clone(), error })?;
+    let place_log = |directory: &DataDir| {
+        let Some(log) = &config.wal_dir else { return Ok(()) };
+        let linked = directory.create_for_log(log).and_then(|()| link_log(directory.path(), log));
+        linked.map_err(DirectoryError::at(log))
+    };
+    restore
+        .write(NewMember { machine: &machine, config: &raft, lineage: None, term }, place_log)?;
     let keys = machine.store.stats().keys;
     // The outage lasts until the restore has ended, so another thread frees the millions of keys.
     // If none can be started, they are freed here.
     _ = std::thread::Builder::new().spawn(move || drop(machine));
-    Ok(Restored { origin, keys, notes, revision, cluster, member })
+    Ok((Restored { origin, keys, notes, revision, cluster, member }, restore))
 }
 
 /// What is restored.
@@ -614,59 +536,22 @@ struct Source {
     notes: Vec<String>,
 }
 
-/// Locks and marks the data directory, and reads the backup. A refusal leaves the directory as it
-/// was.
-fn read_marked(options: &RestoreOptions) -> Result<(Source, File), RestoreError> {
-    let directory = &options.config.data_dir;
-    let failed = |error| RestoreError::Directory { directory: directory.clone(), error };
-    let made = missing(directory);
-    let lock = lock(directory).map_err(failed)?;
-    // Another restore may have ended since the first check.
-    check_empty(directory)?;
-    let was_marked = directory.join(RESTORING).exists();
-    marker::write(directory, RESTORING, true)
-        .and_then(|()| made.iter().try_for_each(|made| File::open(made.join(".."))?.sync_all()))
-        .map_err(failed)?;
-    let snapshots = directory.join(SNAPSHOTS);
-    // A member that was starting may have missed the marker, and some file systems have no locks.
-    let remove_values = || has_only_values(directory).then(|| fs::remove_dir_all(&snapshots));
-    // An interrupted restore may have left values.
-    remove_values();
+/// Reads the backup, with its large values in files, and bumps its revision.
+fn load(options: &RestoreOptions, restore: &Restore) -> Result<Source, RestoreError> {
     let threshold_bytes = switch_to_files::threshold_bytes(&options.config);
-    let files = options.config.value_memory.map(|_| Files::of_member(&snapshots, threshold_bytes));
-    let read =
-        files.transpose().map_err(Into::into).and_then(|files| read(options, files.as_ref()));
-    let source = read.and_then(|source| {
-        if let Some(values) = source.machine.store.values() {
-            values.write()?;
-            source.machine.gives_blobs.store(true, Ordering::Relaxed);
-        }
-        let by = options.bump_revision;
-        let is_bumped = by == 0 || source.machine.store.bump_revision(by).is_some();
-        is_bumped.then_some(source).ok_or(RestoreError::Revision)
-    });
-    if source.is_err() {
-        remove_values();
+    let files = match restore.snapshots() {
+        _ if options.config.value_memory.is_none() => None,
+        Some(snapshots) => Some(Files::of_member(&snapshots, threshold_bytes)?),
+        None => Files::temporary(),
+    };
+    let source = read(options, files.as_ref())?;
+    if let Some(values) = source.machine.store.values() {
+        values.write()?;
+        source.machine.gives_blobs.store(true, Ordering::Relaxed);
     }
-    if source.is_err() && !was_marked {
-        // The refusal is the error to report.
-        _ = marker::write(directory, RESTORING, false)
-            .and_then(|()| made.iter().try_for_each(fs::remove_dir));
-    }
-    Ok((source?, lock))
-}
-
-/// Creates a directory, and keeps other restores out of it while the result exists.
-fn lock(directory: &Path) -> io::Result<File> {
-    fs::create_dir_all(directory.parent().unwrap_or(directory))?;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    let lock = File::open(directory)?;
-    if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
-        return Err(io::Error::other(
-            "another restore is writing to it, or a member is starting in it; stop that process",
-        ));
-    }
-    Ok(lock)
+    let by = options.bump_revision;
+    let is_bumped = by == 0 || source.machine.store.bump_revision(by).is_some();
+    is_bumped.then_some(source).ok_or(RestoreError::Revision)
 }
 
 /// Verifies and reads all of the backup.

@@ -1,13 +1,10 @@
 //! Flags that a member keeps across restarts, each as an empty file in its data directory.
-//!
-//! An empty file needs no block, so a member can usually write it on a full disk, too.
 
-use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
 
+pub(crate) use raft_service::data_dir::set_marker as write;
 use tokio::task::spawn_blocking;
 
 /// The member has caught up with its cluster at least once.
@@ -22,9 +19,6 @@ pub(crate) const JOINED: &str = "JOINED";
 
 /// The previous start had `--force-new-cluster`, so the flag doesn't act again.
 pub(crate) const FORCED: &str = "FORCED";
-
-/// A restore into this directory has begun and not ended.
-pub(crate) const RESTORING: &str = "RESTORING";
 
 /// The member has switched to keeping its large values in files, and doesn't switch back by itself.
 pub(crate) const VALUE_FILES: &str = "VALUE_FILES";
@@ -80,24 +74,4 @@ impl Marker {
 /// Removes the markers that an earlier log has left in a directory, before a new log begins there.
 pub(crate) fn remove_all(directory: &Path) -> io::Result<()> {
     [CAUGHT_UP, CORRUPT, VALUE_FILES].into_iter().try_for_each(|name| write(directory, name, false))
-}
-
-/// Copies the markers that describe the data to the directory that has a copy of that data.
-pub(crate) fn copy_with_data(from: &Path, to: &Path) -> io::Result<()> {
-    [CORRUPT, VALUE_FILES]
-        .into_iter()
-        .try_for_each(|name| write(to, name, from.join(name).exists()))
-}
-
-/// Sets or clears a marker durably.
-pub(crate) fn write(directory: &Path, name: &str, is_set: bool) -> io::Result<()> {
-    let path = directory.join(name);
-    if is_set {
-        File::options().append(true).create(true).mode(0o600).open(path)?;
-    } else if path.exists() {
-        fs::remove_file(path)?;
-    } else {
-        return Ok(());
-    }
-    File::open(directory)?.sync_all()
 }

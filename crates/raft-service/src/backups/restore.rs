@@ -2,35 +2,29 @@
 //!
 //! You run the same restore on every member. Three rules keep a mistake from losing or mixing data:
 //!
-//! * **The directory must be empty, and it's either complete or unusable afterward.** It holds a
-//!   marker for as long as the restore runs. An error removes everything again, and if the process
-//!   is killed instead, the marker keeps a node from starting.
+//! * **The directory must be empty, and it's either complete or unusable afterward.** [`Restore`]
+//!   sees to that.
 //! * **The new group needs a new cluster ID**, so the old members and their clients can't reach it.
 //! * **The log's lineage is derived from the restored point.** Suppose that nodes 1 and 2 restore
 //!   the newest state, and more writes reach the backups before node 3 does the same. Node 3 then
 //!   has another lineage, so the others reject it instead of running with two different states.
 
-use std::fs::{self, File};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
 use raft_archive::{History, Identities, Point, Purpose, Replay as _, Replayed, format_time};
 use raft_backup::service::Header;
-use raft_runtime::backup::bootstrap_with_lineage;
 use raft_runtime::database::{Database, DatabaseStateMachine};
 use raft_runtime::{
-    FatalError, FileStorage, HistoryId, RaftConfig, StartError, State, StateMachine,
-    TypedStateMachine,
+    FatalError, HistoryId, RaftConfig, StartError, State, StateMachine, TypedStateMachine,
 };
 
 use super::driver::ReplayProgress;
 use super::replay::Replayer;
-use crate::recovery::unused;
-
-/// The directory that marks an unfinished restore. A database is replayed inside it.
-const MARKER: &str = "restoring";
+use crate::data_dir::{DirectoryError, Layout, is_unfinished};
+use crate::restore::{NewMember, Restore};
 
 /// Creates an empty state machine. A database keeps its files in the given directory.
 type Open = Arc<dyn Fn(&Path) -> Box<dyn StateMachine> + Send + Sync>;
@@ -122,10 +116,10 @@ pub enum RestoreError {
         /// One of the files that the directory contains.
         found: PathBuf,
     },
-    /// Another restore into the data directory is running or was interrupted.
+    /// A restore or a recovery into the data directory is running or was interrupted.
     #[error(
-        "a restore into {0} has not finished; if it is no longer running, empty the directory and \
-         restore again"
+        "a restore or recovery into {0} has not finished; if that command is no longer running, \
+         run it again"
     )]
     Unfinished(PathBuf),
     /// A directory can't be read or written.
@@ -186,7 +180,10 @@ impl Restorer {
     /// Restores a backup into the empty directory `data_dir`, for the node of `config`. Afterward,
     /// start the node with that configuration and a [`FileStorage`] in that directory.
     ///
-    /// This method blocks. If it takes long, it prints its progress to standard error.
+    /// This method blocks. If it takes long, it prints its progress to standard error. If it's
+    /// interrupted, call it again.
+    ///
+    /// [`FileStorage`]: raft_runtime::FileStorage
     ///
     /// # Errors
     ///
@@ -200,11 +197,9 @@ impl Restorer {
         if !config.initial_members().contains_key(&config.node_id()) {
             return Err(RestoreError::NotInitialMember);
         }
-        let claim = Claim::new(data_dir)?;
-        let written = self.write(source, config, data_dir);
-        let released = if written.is_ok() { claim.complete() } else { claim.undo() };
-        let restored = written?;
-        released.map_err(directory_error(data_dir))?;
+        let mut restore = Restore::begin(data_dir, &Layout::SERVICE)?;
+        let mut restored = self.write(source, config, &mut restore)?;
+        restored.notes.extend(restore.finish()?);
         Ok(restored)
     }
 
@@ -220,7 +215,7 @@ impl Restorer {
     /// Fails if a restore would, if it would have to skip a corrupted file, or if the states
     /// differ.
     pub fn verify(&self, source: &Source) -> Result<Restored, RestoreError> {
-        let scratch = tempfile::tempdir().map_err(directory_error(&std::env::temp_dir()))?;
+        let scratch = tempfile::tempdir().map_err(DirectoryError::at(&std::env::temp_dir()))?;
         let failed = |cause| source.error(cause);
         let mut state = Replayer::new(self, scratch.path()).map_err(failed)?;
         let point = match source {
@@ -264,10 +259,10 @@ impl Restorer {
         &self,
         source: &Source,
         config: &RaftConfig,
-        data_dir: &Path,
+        restore: &mut Restore,
     ) -> Result<Restored, RestoreError> {
         let failed = |cause| source.error(cause);
-        let mut state = Replayer::new(self, &data_dir.join(MARKER)).map_err(failed)?;
+        let mut state = Replayer::new(self, &restore.create_scratch()?).map_err(failed)?;
         let restored = match source {
             Source::File(path) => load_file(path, &mut state).map_err(failed)?,
             Source::Point(point) => {
@@ -280,14 +275,9 @@ impl Restorer {
             return Err(RestoreError::SameCluster);
         }
         let lineage = u128::from(state.reached.log_hash) << 64 | u128::from(restored.index);
+        let (lineage, term) = (Some(HistoryId::new(lineage)), state.reached.applied.term);
         let machine = state.committed().map_err(|error| failed(error.to_string()))?;
-        unused::discard(data_dir, &[]).map_err(directory_error(data_dir))?;
-        let store = || {
-            let mut storage = FileStorage::open(data_dir).map_err(StartError::Storage)?;
-            bootstrap_with_lineage(&mut storage, config, machine, HistoryId::new(lineage))?;
-            storage.close().map_err(StartError::Storage)
-        };
-        store().map_err(|error| RestoreError::Write(Box::new(error)))?;
+        restore.write(NewMember { machine, config, lineage, term }, |_| Ok(()))?;
         Ok(restored)
     }
 
@@ -363,84 +353,22 @@ fn describe(point: &Point, series: &History, replayed: Replayed) -> Restored {
 
 /// Fails if a restore into `data_dir` is running or was interrupted.
 pub(crate) fn check_complete(data_dir: &Path) -> Result<(), RestoreError> {
-    if data_dir.join(MARKER).exists() {
+    if is_unfinished(data_dir) {
         return Err(RestoreError::Unfinished(data_dir.to_owned()));
     }
     Ok(())
 }
 
-fn directory_error(directory: &Path) -> impl FnOnce(io::Error) -> RestoreError {
-    move |source| RestoreError::Directory { directory: directory.to_owned(), source }
-}
-
-/// An empty data directory that this restore has marked as its own.
-struct Claim<'a> {
-    directory: &'a Path,
-    /// Whether the restore created the directory, so that a failure removes it again.
-    is_new: bool,
-}
-
-impl<'a> Claim<'a> {
-    fn new(directory: &'a Path) -> Result<Self, RestoreError> {
-        let claim = Self { directory, is_new: !directory.exists() };
-        let mut private = fs::DirBuilder::new();
-        let created = private.mode(0o700).recursive(true).create(directory);
-        created.map_err(directory_error(directory))?;
-        check_complete(directory)?;
-        claim.check_empty()?;
-        // Creating a directory is atomic, so only one of two restores gets past this point.
-        match fs::create_dir(directory.join(MARKER)) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                return Err(RestoreError::Unfinished(directory.to_owned()));
+impl From<DirectoryError> for RestoreError {
+    fn from(error: DirectoryError) -> Self {
+        match error {
+            DirectoryError::InUse(directory) => Self::Unfinished(directory),
+            DirectoryError::NotEmpty { directory, found } => Self::NotEmpty { directory, found },
+            DirectoryError::Io { path, error } => {
+                Self::Directory { directory: path, source: error }
             }
-            marked => marked.map_err(directory_error(directory))?,
+            DirectoryError::Storage(error) => Self::Write(Box::new(StartError::Storage(error))),
+            DirectoryError::Write(error) => Self::Write(error),
         }
-        // A node or another restore may have written to the directory since the first check.
-        if let Err(error) = claim.check_empty() {
-            drop(fs::remove_dir(directory.join(MARKER)));
-            return Err(error);
-        }
-        claim.sync().map_err(directory_error(directory))?;
-        Ok(claim)
-    }
-
-    fn check_empty(&self) -> Result<(), RestoreError> {
-        match self.contents().map_err(directory_error(self.directory))?.pop() {
-            Some(found) => Err(RestoreError::NotEmpty { directory: self.directory.into(), found }),
-            None => Ok(()),
-        }
-    }
-
-    /// Lists the directory, apart from the marker, the folder that a new file system has, and the
-    /// files of a node that never took part in a group.
-    fn contents(&self) -> io::Result<Vec<PathBuf>> {
-        let paths = fs::read_dir(self.directory)?.map(|entry| Ok(entry?.path()));
-        let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
-        paths.retain(|path| !path.ends_with(MARKER) && !path.ends_with("lost+found"));
-        if !self.is_new {
-            let leftovers = unused::leftovers(self.directory, &["database"]);
-            paths.retain(|path| !leftovers.contains(path));
-        }
-        Ok(paths)
-    }
-
-    fn complete(self) -> io::Result<()> {
-        fs::remove_dir_all(self.directory.join(MARKER))?;
-        self.sync()
-    }
-
-    /// Removes what the restore wrote. The marker goes last, so it stays if anything else does.
-    fn undo(self) -> io::Result<()> {
-        for path in self.contents()? {
-            if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
-        }
-        self.sync()?;
-        fs::remove_dir_all(self.directory.join(MARKER))?;
-        if self.is_new { fs::remove_dir(self.directory) } else { Ok(()) }
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        File::open(self.directory)?.sync_all()?;
-        if self.is_new { File::open(self.directory.join(".."))?.sync_all() } else { Ok(()) }
     }
 }

@@ -22,7 +22,7 @@ Create this node's data directory from a backup, as a member of a new group.
 
 Run this command on every initial member with the same backup and the same point. Give the new \
 group a new cluster ID, and then start each node with the settings that you restored it with. The \
-data directory must be empty.";
+data directory must be empty. If the command is interrupted, run it again.";
 
 const ABOUT_VERIFY: &str = "\
 Test a backup by restoring it without writing a data directory.

@@ -12,36 +12,36 @@ use std::path::Path;
 use rustix::fs::{CWD, Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
-use super::Layout;
+use super::{Layout, list};
 
 /// A user other than root, with a group.
 #[derive(Clone, Copy, Debug)]
-pub struct Owner {
+pub(crate) struct Owner {
     /// The user's ID.
-    pub user: u32,
+    pub(crate) user: u32,
     group: u32,
 }
 
 impl Owner {
     /// The owner of a path, if that is not root and this process is.
-    pub fn of(path: &Path) -> Option<Self> {
+    pub(crate) fn of(path: &Path) -> Option<Self> {
         let found = fs::metadata(path).ok()?;
         (rustix::process::geteuid().is_root() && found.uid() != 0)
             .then(|| Self { user: found.uid(), group: found.gid() })
     }
 
-    /// Makes this user the owner of a data directory, of the files of `raftd` in it, and of the
-    /// directories that were `made` for it. The error is a note for the operator, because the data
-    /// is complete.
-    pub fn give(self, directory: &Path, layout: &Layout, made: &[&Path]) -> Result<(), String> {
-        let give_made = |path: &&Path| open(CWD, path)?.map_or(Ok(()), |it| self.give_one(&it));
-        let given =
-            made.iter().try_for_each(give_made).and_then(|()| self.give_data(directory, layout));
-        given.map_err(|error| {
+    /// Makes this user the owner of a directory, but not of its contents.
+    pub(super) fn give_directory(self, path: &Path) -> io::Result<()> {
+        open(CWD, path)?.map_or(Ok(()), |directory| self.give_one(&directory))
+    }
+
+    /// Makes this user the owner of a data directory, and of the program's files in it.
+    pub(super) fn give(self, directory: &Path, layout: &Layout) -> Result<(), String> {
+        self.give_data(directory, layout).map_err(|error| {
             let (Self { user, group }, directory) = (self, directory.display());
             format!(
                 "cannot make user {user} the owner of {directory}: {error}; run chown -R \
-                 {user}:{group} on that directory and on --wal-dir"
+                 {user}:{group} on that directory and on its log"
             )
         })
     }
@@ -49,11 +49,12 @@ impl Owner {
     fn give_data(self, path: &Path, layout: &Layout) -> io::Result<()> {
         let directory = File::open(path)?;
         open(&directory, "SUPER")?.ok_or(io::ErrorKind::NotFound)?;
-        for name in layout.own {
+        let entries = list(path).map_err(|(_, error)| error)?;
+        for name in entries.iter().filter(|it| layout.owns(it)).filter_map(|it| it.file_name()) {
             open(&directory, name)?.map_or(Ok(()), |file| self.give_tree(&file))?;
         }
         self.give_one(&directory)?;
-        // With --wal-dir this is a link, which could lead anywhere.
+        // This may be a link, which could lead anywhere.
         let log = File::open(path.join("wal"))?;
         if log.metadata()?.uid() != self.user {
             return Err(io::Error::other("its log directory belongs to another user"));
@@ -81,11 +82,6 @@ impl Owner {
         }
         Ok(())
     }
-}
-
-/// A directory and those above it, as far as they do not exist.
-pub fn missing(directory: &Path) -> Vec<&Path> {
-    directory.ancestors().take_while(|path| !path.exists()).collect()
 }
 
 /// Opens an entry of a directory; `None` if it is missing or a link.

@@ -5,10 +5,10 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::{Layout, is_of_system, list};
+use super::{Layout, is_named, is_of_system, list};
 
 /// Removes the permissions of other users from a directory that an earlier version, or a `mkdir`,
-/// made readable for them. It holds every value in the clear, and the hashes of passwords.
+/// made readable for them. It holds all data in the clear.
 pub fn keep_private(directory: &Path, layout: &Layout) {
     match tighten(directory, layout) {
         Ok(0) => {}
@@ -31,10 +31,7 @@ pub fn keep_private(directory: &Path, layout: &Layout) {
 /// changed; the first of them is returned as an error.
 fn tighten(directory: &Path, layout: &Layout) -> Result<usize, (PathBuf, io::Error)> {
     let entries = list(directory)?;
-    let is_ours = |path: &PathBuf| {
-        let name = path.file_name().and_then(|name| name.to_str());
-        name.is_some_and(|name| layout.own.contains(&name))
-    };
+    let is_ours = |path: &PathBuf| layout.owns(path);
     // A directory that is shared with something else, such as /tmp, stays as it is. One that is a
     // file system of its own is not shared.
     let is_alone = |path: &PathBuf| is_ours(path) || is_of_system(path);
@@ -44,7 +41,8 @@ fn tighten(directory: &Path, layout: &Layout) -> Result<usize, (PathBuf, io::Err
         _ = restrict(directory);
     }
     let mut paths: Vec<PathBuf> = entries.into_iter().filter(is_ours).collect();
-    for path in paths.clone().iter().filter(|path| path.is_dir()) {
+    // A database creates its files as it likes, so only its directory is closed.
+    for path in paths.clone().iter().filter(|it| it.is_dir() && !is_named(it, layout.of_member)) {
         paths.extend(list(path)?.into_iter().filter(|path| !is_of_system(path)));
     }
     let (mut changed, mut failed) = (0, None);
@@ -76,15 +74,8 @@ fn restrict(path: &Path) -> Result<bool, (PathBuf, io::Error)> {
 mod tests {
     use super::*;
 
-    const LAYOUT: Layout = Layout {
-        own: &["LOCK", "SUPER", "wal", "snapshots", "quarantine"],
-        of_data: &[],
-        kept: &[],
-        guard: |_| Ok(()),
-    };
-
     fn tighten(directory: &Path) -> Result<usize, (PathBuf, io::Error)> {
-        super::tighten(directory, &LAYOUT)
+        super::tighten(directory, &Layout::SERVICE)
     }
 
     fn mode(path: &Path) -> u32 {

@@ -14,23 +14,18 @@
 //! The new log waits in `wal/replacement`, so that it's already on the right disk. Files that don't
 //! belong to the Raft state, such as certificates or an installer's notes, are never touched.
 
-use std::fs::{self, File, TryLockError};
-use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use super::{Layout, log_files};
+use super::{DATA, DataDir, Layout, log_files, remove, sync};
 
 const PART: &str = "replacement.part";
 const READY: &str = "replacement.ready";
 const MOVING: &str = "replacement.moving";
 const NEW_LOG: &str = "wal/replacement";
 
-/// The old data, apart from the log. `SUPER` goes first, so that no other command mistakes the
-/// remains for a data directory.
-const OLD: [&str; 4] = ["SUPER", "snapshots", "CATALOG", "TYPES"];
-
-/// Where the caller of [`replace`] writes the new data. The log directory doesn't exist yet.
+/// Where the caller of [`DataDir::replace`] writes the new data. The log directory doesn't exist yet.
 #[derive(Debug)]
 pub struct Staging {
     /// The new data directory.
@@ -39,16 +34,34 @@ pub struct Staging {
     pub wal_dir: PathBuf,
 }
 
-/// Lets `build` write a complete and durable data directory, and then puts it in the place of the
-/// old data. If `build` fails, the old data stays as it is.
-pub fn replace<T>(
-    directory: &Path,
-    layout: &Layout,
-    build: impl FnOnce(&Staging) -> io::Result<T>,
-) -> io::Result<T> {
-    let staged = stage(directory, build);
-    let finished = finish(directory, layout);
-    staged.and_then(|result| finished.map(|()| result))
+impl DataDir {
+    /// Lets `build` write a complete and durable data directory, and then puts it in the place of
+    /// the old data.
+    ///
+    /// # Errors
+    ///
+    /// If `build` fails, the old data stays as it is. After a later error, the next start calls
+    /// [`finish_replacement`](Self::finish_replacement).
+    pub fn replace<T>(&self, build: impl FnOnce(&Staging) -> io::Result<T>) -> io::Result<T> {
+        let staged = stage(&self.path, build);
+        let finished = self.finish_replacement();
+        staged.and_then(|result| finished.map(|()| result))
+    }
+
+    /// Completes or discards an interrupted replacement. Does nothing if there is none.
+    ///
+    /// # Errors
+    ///
+    /// Returns the operating system's error, with the path.
+    pub fn finish_replacement(&self) -> io::Result<()> {
+        loop {
+            let steps = next_steps(&self.path, self.layout)?;
+            if steps.is_empty() {
+                return Ok(());
+            }
+            steps.iter().try_for_each(Step::run)?;
+        }
+    }
 }
 
 fn stage<T>(directory: &Path, build: impl FnOnce(&Staging) -> io::Result<T>) -> io::Result<T> {
@@ -64,19 +77,8 @@ fn stage<T>(directory: &Path, build: impl FnOnce(&Staging) -> io::Result<T>) -> 
 }
 
 /// Whether the directory has complete new data that the next start moves into place.
-pub fn is_pending(directory: &Path) -> bool {
+pub fn is_being_replaced(directory: &Path) -> bool {
     [READY, MOVING].iter().any(|name| directory.join(name).exists())
-}
-
-/// Completes or discards an interrupted replacement. Does nothing if there is none.
-pub fn finish(directory: &Path, layout: &Layout) -> io::Result<()> {
-    loop {
-        let steps = next_steps(directory, layout)?;
-        if steps.is_empty() {
-            return Ok(());
-        }
-        steps.iter().try_for_each(Step::run)?;
-    }
 }
 
 /// One change to the file system. Each can be repeated after a crash.
@@ -113,7 +115,7 @@ fn next_steps(directory: &Path, layout: &Layout) -> io::Result<Vec<Step>> {
         steps.push(Step::Sync(new_log));
         steps.extend(sync_both());
         steps.extend(
-            OLD.iter().chain(layout.of_data).map(|name| Step::Remove(directory.join(name))),
+            DATA.iter().chain(layout.of_data).map(|name| Step::Remove(directory.join(name))),
         );
         steps.push(Step::Guard(directory.into(), layout.guard));
         steps.extend(log_files(&log)?.into_iter().map(Step::Remove));
@@ -149,32 +151,6 @@ fn new_files(staged: &Path, layout: &Layout) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Removes a file or a whole directory, if it exists.
-fn remove(path: &Path) -> io::Result<()> {
-    use io::ErrorKind::{NotADirectory, NotFound};
-    match path.symlink_metadata() {
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
-fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
-}
-
-/// Keeps other processes from starting in a directory until the returned file is dropped. The
-/// storage has a lock of its own, but that one isn't held while the files are being replaced.
-pub fn lock(directory: &Path) -> io::Result<Option<File>> {
-    // A missing directory has nothing to replace, and the storage reports any other problem.
-    let Ok(file) = File::open(directory) else { return Ok(None) };
-    if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
-        return Err(io::Error::other("another raftd process is using it"));
-    }
-    Ok(Some(file))
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -182,11 +158,15 @@ mod tests {
     use super::*;
 
     const LAYOUT: Layout = Layout {
-        own: &[],
         of_data: &["member/snap", "CAUGHT_UP"],
         kept: &["member"],
         guard: |directory| write(directory, &["member/snap"], ""),
+        ..Layout::SERVICE
     };
+
+    fn lock(directory: &Path) -> DataDir {
+        DataDir::lock(directory, &LAYOUT).unwrap()
+    }
 
     fn link_log(directory: &Path, log: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
@@ -246,13 +226,13 @@ mod tests {
                 let directory = old_directory(root.path(), log);
                 stage(&directory, build).unwrap();
                 let mut left = crash_after;
-                while left > 0 && is_pending(&directory) {
+                while left > 0 && is_being_replaced(&directory) {
                     for step in next_steps(&directory, &LAYOUT).unwrap().iter().take(left) {
                         step.run().unwrap();
                         left -= 1;
                     }
                 }
-                finish(&directory, &LAYOUT).unwrap();
+                lock(&directory).finish_replacement().unwrap();
                 assert_eq!(contents(&directory), expected, "{log}, step {crash_after}");
                 assert!(directory.join("member/snap").is_file());
                 assert!(!directory.join(NEW_LOG).exists());
@@ -271,7 +251,7 @@ mod tests {
         let fail = |staging: &Staging| {
             build(staging).and_then(|()| Err::<(), _>(io::Error::other("full")))
         };
-        assert_eq!(replace(&directory, &LAYOUT, fail).unwrap_err().to_string(), "full");
+        assert_eq!(lock(&directory).replace(fail).unwrap_err().to_string(), "full");
         assert_eq!(contents(&directory), before);
     }
 
@@ -282,7 +262,7 @@ mod tests {
         stage(&directory, build).unwrap();
         fs::rename(root.path().join("other-disk"), root.path().join("unmounted")).unwrap();
         fs::create_dir(root.path().join("other-disk")).unwrap();
-        finish(&directory, &LAYOUT).unwrap_err();
+        lock(&directory).finish_replacement().unwrap_err();
         assert_eq!(fs::read_to_string(directory.join("SUPER")).unwrap(), "old");
     }
 }

@@ -9,11 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
-use std::{fs, io};
 
 use raft_runtime::{
-    ClusterId, Disk as _, EntryId, GroupId, Identity, Incarnation, Index, Member, Membership,
-    NodeId, Peer, RealDisk, Restored, StorageError, SyncMode, Term, inspect,
+    ClusterId, EntryId, GroupId, Identity, Incarnation, Index, Member, Membership, NodeId, Peer,
+    RealDisk, Restored, StorageError, SyncMode, Term, inspect,
 };
 use serde_json::{Value, json};
 use sha1::{Digest as _, Sha1};
@@ -260,26 +259,6 @@ impl Report {
             surveyed: body["surveyed"].as_u64()?,
             log,
         })
-    }
-}
-
-/// Checks that no process has locked a data directory. If no lock can be taken at all, as on a disk
-/// that has become read-only, no member runs there either.
-///
-/// # Errors
-///
-/// Returns [`StorageError::Locked`] if a member is running in the directory.
-pub fn check_stopped(directory: &Path) -> Result<(), StorageError> {
-    let path = directory.join("LOCK");
-    if !path.exists() {
-        return Ok(());
-    }
-    match RealDisk.lock(&path) {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-            let holder = fs::read_to_string(&path).unwrap_or_default().trim().to_owned();
-            Err(StorageError::Locked { path, holder })
-        }
-        Ok(_) | Err(_) => Ok(()),
     }
 }
 

@@ -13,10 +13,10 @@ use tokio::process::Command;
 use crate::installers::files;
 use crate::recovery::recover_member;
 
-const SERVICE: u32 = 65532;
+pub(crate) const SERVICE: u32 = 65532;
 
 /// A stopped cluster, with its `backup` in the directory of the cluster.
-async fn stopped(members: usize) -> Cluster {
+pub(crate) async fn stopped(members: usize) -> Cluster {
     let mut cluster = Cluster::start(Settings { members, ..Settings::default() }).await;
     cluster.client(0).write("k", "v").await.unwrap();
     let mut save = Command::new(raftctl());
@@ -34,7 +34,7 @@ async fn run_in(cluster: &Cluster, command: &[String], directory: &Path) -> (Opt
 }
 
 /// A path and all below it, without links.
-fn tree(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn tree(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).into_iter().flatten().map(|entry| entry.unwrap().path());
     let below = entries.filter(|path| !path.is_symlink()).flat_map(|path| tree(&path));
     below.chain([path.to_owned()]).collect()

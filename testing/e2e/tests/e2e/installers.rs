@@ -235,8 +235,38 @@ async fn force_new_cluster_is_rejected_while_other_members_respond() {
     cluster.set_flags(0, &[FORCE.to_owned()]);
     cluster.set_flags(1, &[FORCE.to_owned()]);
     cluster.restart(1).await;
-    let errors = refusal(&cluster, 0).await;
+    let errors = String::from_utf8(run(&cluster.arguments(0), &[]).await.stderr).unwrap();
     assert!(errors.contains("another cluster is running"), "{errors}");
+
+    // It remembers that cluster while its only member is down.
+    cluster.kill(1).await;
+    let errors = refusal(&cluster, 0).await;
+    assert!(errors.contains("saw a recovered or restored cluster at"), "{errors}");
+
+    // So does a member that was running without the flag, until the operator decides.
+    cluster.restart(1).await;
+    cluster.launch(2);
+    let seen = cluster.data_dir(2).join("SUCCESSOR");
+    eventually("the member has seen the new cluster", || async { seen.metadata() }).await;
+    cluster.kill_all().await;
+    cluster.set_flags(2, &[FORCE.to_owned()]);
+    let errors = refusal(&cluster, 2).await;
+    assert!(errors.contains(&format!("delete {}", seen.display())), "{errors}");
+    fs::remove_file(seen).unwrap();
+    cluster.restart(2).await;
+    has_the_key(&cluster, 2).await;
+}
+
+/// The directory may be an old copy, whose next revisions have been used before.
+#[tokio::test(flavor = "multi_thread")]
+async fn force_new_cluster_gives_a_single_member_new_revisions() {
+    let mut cluster = cluster_of(1).await;
+    let before = header(&cluster, 0).await;
+    cluster.kill(0).await;
+    cluster.set_flags(0, &[FORCE.to_owned()]);
+    cluster.restart(0).await;
+    has_the_key(&cluster, 0).await;
+    assert!(header(&cluster, 0).await.revision > before.revision);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -290,7 +320,7 @@ async fn each_restore_starts_above_the_terms_that_clients_have_seen() {
         assert!(run(&[&command[..], &cluster.arguments(0)].concat(), &[]).await.status.success());
         cluster.restart(0).await;
         let after = header(&cluster, 0).await;
-        assert_eq!((after.cluster_id, after.revision), (before.cluster_id, before.revision));
+        assert!(after.cluster_id == before.cluster_id && after.revision > before.revision);
         assert!(after.raft_term > before.raft_term, "{before:?}, {after:?}");
     }
 }

@@ -26,11 +26,14 @@ mod etcdutl;
 mod every_way_in;
 mod examples;
 mod files;
+mod first_starts;
 mod flags;
 mod foreign;
 mod identity;
 mod incremental_snapshots;
 mod installers;
+#[cfg(target_os = "linux")]
+mod interruptions;
 mod isolation;
 mod json;
 mod kv;
@@ -43,7 +46,9 @@ mod locks;
 mod membership;
 mod mirror;
 mod monitoring;
+mod moves;
 mod network;
+mod new_revisions;
 mod operations;
 mod partitions;
 #[cfg(target_os = "linux")]

@@ -2,20 +2,19 @@
 //!
 //! It uses the comparison of `raftd recover` with this member as the only survivor, and writes the
 //! same result. Like that command, it changes nothing while another member responds, because the
-//! operator may be wrong about the quorum being lost.
+//! operator may be wrong about the quorum being lost, or after it has seen a [`successor`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use raft_runtime::{ClusterId, NodeId};
-use raft_service::data_dir::replace::replace;
+use raft_runtime::{ClusterId, FileStorage, NodeId};
+use raft_service::data_dir::DataDir;
+use raft_service::recovery::compare::{Answer, Comparison, Evidence, Fate, Loss, compare, label};
 use raft_service::recovery::probes::{addresses, probe_all};
+use raft_service::recovery::{Plan, RecoverError, open, output, successor, survey_stopped};
 
-use super::compare::{Comparison, Evidence, Fate, Loss, compare, label};
-use super::write::{Plan, copy_as_new_cluster};
-use super::{RecoverError, open, output, refuse_running, survey_directory};
-use crate::clock;
+use super::PROGRAM;
 use crate::commands::data_dir::{LAYOUT, link_log};
 use crate::commands::progress::Progress;
 use crate::config::Config;
@@ -24,16 +23,16 @@ use crate::member::join::other_addresses;
 use crate::member::marker::{self, FORCED};
 use crate::member::remembered::{self, NAME};
 
-/// Makes this member the only member of its cluster, unless it already is.
-pub(crate) fn force_new_cluster(config: &Config) -> io::Result<()> {
+/// Makes this member the only member of a new cluster. A member that is alone needs that too,
+/// because its directory may be an old copy.
+pub(crate) fn force_new_cluster(config: &Config, data_dir: &DataDir) -> io::Result<()> {
     let directory = &config.data_dir;
-    refuse_running(directory).map_err(io::Error::other)?;
-    let report = survey_directory(directory).map_err(io::Error::other)?;
+    let report = survey_stopped(directory).map_err(io::Error::other)?;
     let damaged = |damage| RecoverError::Damaged { directory: directory.clone(), damage };
     let log = report.log.clone().map_err(damaged).map_err(io::Error::other)?;
     let is_alone = log.membership.members().keys().eq([&report.node()]);
-    if is_alone || log.last.index.get() == 0 {
-        tracing::info!("--force-new-cluster has nothing to do: there are no members to remove");
+    if (is_alone && log.has_had_no_leader()) || log.last.index.get() == 0 {
+        tracing::info!("--force-new-cluster has nothing to do: this member has never served");
         return Ok(());
     }
 
@@ -46,9 +45,7 @@ pub(crate) fn force_new_cluster(config: &Config) -> io::Result<()> {
         .map_err(io::Error::other)?;
 
     let (lost, stopped) = (BTreeSet::new(), BTreeSet::from([report.node()]));
-    let answers = probe_all(&addresses(&log, &[]), &stopped, &config.ports.peers);
-    let answers =
-        answers.map_err(|error| io::Error::other(describe_failed_probe(&error.into())))?;
+    let answers = probe(config, report.owner.cluster, &addresses(&log, &[]), &stopped)?;
     let evidence = Evidence {
         own: &report,
         log: &log,
@@ -63,15 +60,19 @@ pub(crate) fn force_new_cluster(config: &Config) -> io::Result<()> {
     }
 
     must_miss_listed_members(config, report.owner.cluster)?;
+    if let Some(refusal) = successor::refusal(directory) {
+        return Err(io::Error::other(refusal.sentence));
+    }
 
     let _progress = Progress::begin(|text| tracing::info!("forcing a new cluster: {text}"));
     let mut source = open(directory, false).map_err(io::Error::other)?;
-    let from = &std::path::absolute(directory)?;
-    let (now, compared) = (clock::unix_seconds(), output::document(&evidence, &found));
-    let plan = Plan { from, to: from, term: found.term, now, compared, salvaged_to: None };
-    let recovered = replace(directory, &LAYOUT, |staging| {
+    let compared = &output::document(&evidence, &found);
+    let plan =
+        Plan { from: directory, layout: &LAYOUT, term: found.term, compared, salvaged_to: None };
+    let recovered = data_dir.replace(|staging| {
         link_log(&staging.data_dir, &staging.wal_dir)?;
-        let recovered = copy_as_new_cluster(&mut source, &plan, &staging.data_dir);
+        let target = FileStorage::open(&staging.data_dir).map_err(io::Error::other)?;
+        let recovered = plan.copy(&mut source, target, &staging.data_dir);
         let recovered = recovered.map_err(io::Error::other)?;
         // The marker takes effect together with the new cluster.
         marker::write(&staging.data_dir, FORCED, true)?;
@@ -81,7 +82,7 @@ pub(crate) fn force_new_cluster(config: &Config) -> io::Result<()> {
     let outcome = if found.loss == Loss::Nothing {
         "no acknowledged write was lost"
     } else {
-        "writes that reached only the other members are lost, so restart clients that cache keys"
+        "writes that reached only the other members are lost"
     };
     tracing::warn!(
         cluster = %recovered.cluster,
@@ -97,8 +98,7 @@ fn must_miss_listed_members(config: &Config, cluster: ClusterId) -> io::Result<(
     let listed = other_addresses(config).into_iter().map(|(_, address)| address).collect();
     // The IDs in the list may be outdated, and only the responses matter.
     let any = NodeId::new(1).expect("it is not zero");
-    let answers = probe_all(&[(any, listed)].into(), &[any].into(), &config.ports.peers);
-    for answer in answers.map_err(RecoverError::from).map_err(io::Error::other)? {
+    for answer in probe(config, cluster, &[(any, listed)].into(), &[any].into())? {
         if answer.said.is_ok_and(|found| found.cluster == cluster) {
             return Err(io::Error::other(format!(
                 "a member of this cluster is still running at {}; stop that member, or remove \
@@ -161,12 +161,23 @@ fn objection(evidence: &Evidence<'_>, found: &Comparison) -> Option<String> {
     })
 }
 
-fn describe_failed_probe(error: &RecoverError) -> String {
-    if let RecoverError::Unidentified { member, address, cause } = error {
-        return format!(
+/// Asks who runs at these addresses, and remembers a successor of `cluster` among them.
+fn probe(
+    config: &Config,
+    cluster: ClusterId,
+    addresses: &BTreeMap<NodeId, BTreeSet<String>>,
+    stopped: &BTreeSet<NodeId>,
+) -> io::Result<Vec<Answer>> {
+    let answers = probe_all(addresses, stopped, &config.ports.peers).map_err(|failure| {
+        let error = RecoverError::of_probe(failure, &PROGRAM);
+        let RecoverError::Unidentified { member, address, cause } = error else {
+            return io::Error::other(error);
+        };
+        io::Error::other(format!(
             "cannot tell whether member {member} is still running at {address}: {cause}; stop that \
              process, or check the peer certificates"
-        );
-    }
-    error.to_string()
+        ))
+    })?;
+    successor::note(&config.data_dir, cluster, &answers);
+    Ok(answers)
 }

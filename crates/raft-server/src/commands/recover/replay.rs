@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_kv::ValueError;
 use raft_runtime::{EntryId, FileStorage, GroupId, RealDisk, SnapshotError, Storage as _};
+use raft_service::recovery::survey::Report;
 use raft_storage::{Applier, SnapshotManager};
 
-use super::Report;
 use crate::commands::restore::files::Files;
 use crate::member::state_machine::Machine;
 

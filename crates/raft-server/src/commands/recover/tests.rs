@@ -1,16 +1,19 @@
 //! Reports, their comparison, and interrupted recoveries.
 
 use std::collections::BTreeMap;
+use std::fs;
 
 use raft_runtime::{
     ClusterId, EntryId, Identity, Incarnation, Index, Member, Membership, Peer, RaftConfig,
     Storage as _, Term, bootstrap,
 };
+use raft_service::data_dir::{AUDIT, FENCE};
+use raft_service::recovery::compare::{Answer, Comparison, Evidence, Fate, Loss, compare};
+use raft_service::recovery::history_of;
+use raft_service::recovery::probes::probe_all;
+use raft_service::recovery::survey::{LogFacts, REPAIRABLE, Report};
 use serde_json::Value;
 
-use super::compare::{Answer, Fate, Loss};
-use super::survey::LogFacts;
-use super::write::{AUDIT, FENCE, history_of};
 use super::*;
 use crate::member::state_machine::Machine;
 
@@ -56,6 +59,10 @@ fn report(id: u64, log: Result<LogFacts, String>) -> Report {
     Report { owner: identity(id, 1), directory, surveyed: 77, log }
 }
 
+fn describe(evidence: &Evidence<'_>, found: &Comparison) -> String {
+    output::describe(evidence, found, PROGRAM.ids, PROGRAM.client_advice)
+}
+
 /// What is shown of the comparison of member 1 with another.
 fn shown(own: &LogFacts, other: &Report) -> String {
     let (report, brought) = (report(1, Ok(own.clone())), [("2.report".to_owned(), other.clone())]);
@@ -68,7 +75,7 @@ fn shown(own: &LogFacts, other: &Report) -> String {
         lost: &lost,
         cut: None,
     };
-    output::describe(&evidence, &compare(&evidence))
+    describe(&evidence, &compare(&evidence))
 }
 
 /// Compares member 1 with the reports of others, given the answers of probes and the ids in
@@ -82,7 +89,7 @@ fn compared(own: &LogFacts, others: &[Report], answers: &[Answer], lost: &[u64])
     let evidence =
         Evidence { own: &report, log: own, brought: &brought, answers, lost: &lost, cut: None };
     let found = compare(&evidence);
-    let shown = output::describe(&evidence, &found);
+    let shown = describe(&evidence, &found);
     let document = output::document(&evidence, &found);
     for refusal in &found.refusals {
         assert!(shown.contains(&refusal.sentence), "{shown}");
@@ -320,7 +327,7 @@ fn what_does_not_fit_together_is_named() {
     assert_eq!(codes(&compared(&left, &[], &[], &[])), ["no-member"]);
 }
 
-/// All violations are reported at once, and a final slash of a directory is removed.
+/// All violations are reported at once.
 #[test]
 fn command_lines_are_read() {
     let parse = |words: &[&str]| {
@@ -335,7 +342,7 @@ fn command_lines_are_read() {
     let options = parse(&words).unwrap();
     let Task::Recover { survivors, lost, to, is_json, is_act } = options.task else { panic!() };
     assert_eq!(survivors, ["a", "b", "c"].map(PathBuf::from));
-    assert_eq!((lost, to), (BTreeSet::from([node(0x1f), node(2)]), "/d.recovered".into()));
+    assert_eq!((lost, to), (BTreeSet::from([node(0x1f), node(2)]), None));
     assert!(!is_json && !is_act);
 }
 
@@ -361,8 +368,8 @@ fn said(options: &RecoverOptions) -> Value {
 }
 
 /// Without its last flag nothing is written. With it there is a new directory of another cluster,
-/// which clients see under the old id, and the old one is fenced. A second time it is refused, and
-/// the new one counts on from there.
+/// which clients see under the old id, and the old one is fenced. A second time it has the same
+/// result, and another target is refused.
 #[test]
 fn a_recovery_happens_once_and_is_counted() {
     let directory = tempfile::tempdir().unwrap();
@@ -380,6 +387,9 @@ fn a_recovery_happens_once_and_is_counted() {
     assert_eq!(told["newCluster"], owner.cluster.to_string());
     assert_eq!(owner.cluster.get() & u128::from(u64::MAX), 0xc1);
     assert_ne!(owner.cluster, ClusterId::new(0xc1));
+    assert_eq!(said(&options), told);
+    let Task::Recover { to, .. } = &mut options.task else { panic!() };
+    *to = Some(directory.path().join("again"));
     let error = recover(&options).unwrap_err();
     assert!(matches!(&error, RecoverError::Fenced { fence, .. } if fence.into == new), "{error}");
     assert_eq!(error.exit_status(), 2);
@@ -387,11 +397,10 @@ fn a_recovery_happens_once_and_is_counted() {
     assert_eq!((history.len(), &history[0]["recovery"]), (1, &Value::from(1)));
 }
 
-/// The same command finishes a recovery that was interrupted after any step: it rebuilds the
-/// partial directory, and ignores a fence whose target is missing. It does not remove foreign
-/// files.
+/// Version 0.4 built the new directory under another name. The same command removes that
+/// directory, and ignores a fence whose target is missing. It does not remove foreign files.
 #[test]
-fn an_interrupted_recovery_is_taken_up_again() {
+fn a_recovery_that_an_earlier_version_began_is_taken_up_again() {
     let directory = tempfile::tempdir().unwrap();
     let options = survivor(directory.path());
     let (new, part) =
@@ -474,9 +483,9 @@ fn etcd_can_start_in_neither_directory_of_a_recovery() {
 fn a_recovery_keeps_the_alarm_of_wrong_data() {
     let directory = tempfile::tempdir().unwrap();
     let options = survivor(directory.path());
-    fs::write(options.data_dir.join(crate::member::marker::CORRUPT), "").unwrap();
+    fs::write(options.data_dir.join(CORRUPT), "").unwrap();
     said(&options);
-    assert!(directory.path().join("n1.recovered").join(crate::member::marker::CORRUPT).exists());
+    assert!(directory.path().join("n1.recovered").join(CORRUPT).exists());
 }
 
 #[test]
@@ -492,7 +501,7 @@ fn member_ids_are_shown_in_hexadecimal() {
         lost: &lost,
         cut: None,
     };
-    let shown = output::describe(&evidence, &compare(&evidence));
+    let shown = describe(&evidence, &compare(&evidence));
     assert!(shown.contains("abcd of cluster") && !shown.contains("43981"), "{shown}");
 
     let directory = tempfile::tempdir().unwrap();
@@ -527,7 +536,7 @@ fn writes_may_be_lost_with_either_half_of_a_joint_membership() {
 
 #[test]
 fn a_quorum_that_may_repair_its_entries_is_started_first() {
-    let damaged = [report(2, Err(format!("entry 3{}", survey::REPAIRABLE)))];
+    let damaged = [report(2, Err(format!("entry 3{REPAIRABLE}")))];
     let refusals = |voters| codes(&compared(&log(&[(1, 1)], 9, 9, voters), &damaged, &[], &[]));
     assert_eq!(refusals(&[1, 2, 3]), ["may-repair"]);
     assert_eq!(refusals(&[1, 2, 3, 4, 5]), [""; 0]);
@@ -544,7 +553,7 @@ fn a_server_that_cannot_be_identified_is_gone_only_if_the_operator_says_so() {
         }
     });
     let error = probe_all(&at, &[].into(), &Protection::Plaintext).unwrap_err();
-    let error = RecoverError::from(error).to_string();
+    let error = RecoverError::of_probe(error, &PROGRAM).to_string();
     assert!(error.ends_with("add --lost 2"), "{error}");
     assert!(probe_all(&at, &[node(2)].into(), &Protection::Plaintext).unwrap()[0].said.is_err());
     server.join().unwrap();
@@ -582,25 +591,18 @@ fn uncommitted_entries_of_a_voter_do_not_stand_for_the_commit_of_a_learner() {
 }
 
 #[test]
-fn a_target_that_cannot_be_replaced_leaves_the_survivor_unfenced() {
-    let (directory, empty) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let options = survivor(directory.path());
-    std::os::unix::fs::symlink(empty.path(), directory.path().join("n1.recovered")).unwrap();
-    assert!(chain(&recover(&options).unwrap_err()).contains("pass a directory inside it"));
-    assert!(!options.data_dir.join(FENCE).exists());
+fn the_target_may_be_a_link_to_a_new_volume() {
+    let (directory, volume) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    fs::create_dir(volume.path().join("lost+found")).unwrap();
+    std::os::unix::fs::symlink(volume.path(), directory.path().join("n1.recovered")).unwrap();
+    said(&survivor(directory.path()));
+    assert!(volume.path().join("SUPER").exists());
 }
 
 #[test]
 fn a_member_that_only_another_survivor_lists_may_be_given_up() {
     let behind = report(2, Ok(log(&[(1, 1)], 5, 5, FIVE)));
     assert_eq!(codes(&compared(&log(&[(1, 1)], 9, 9, &FIVE[..4]), &[behind], &[], &[5])), [""; 0]);
-}
-
-#[test]
-fn the_current_directory_is_recovered_beside_itself() {
-    let options = RecoverOptions::parse(&["--data-dir=.".to_owned()]).unwrap();
-    let beside = with_suffix(&std::env::current_dir().unwrap(), ".recovered");
-    assert!(matches!(options.task, Task::Recover { to, .. } if to == beside));
 }
 
 #[test]
@@ -614,7 +616,7 @@ fn empty_or_just_restored_disks_do_not_show_that_nothing_is_lost() {
             text.contains("possibly every write") && !text.contains("nothing is lost"),
             "{text}"
         );
-        assert!(text.contains("restart the clients"), "{text}");
+        assert!(text.contains("clients may have seen writes"), "{text}");
     }
 }
 
@@ -624,7 +626,7 @@ fn the_alarm_of_a_survivor_is_named_and_does_not_stop_a_second_attempt() {
     let (options, to) = (survivor(directory.path()), directory.path().join("n1.recovered"));
     fs::write(options.data_dir.join("CORRUPT"), "").unwrap();
     assert!(recover(&options).unwrap().out.contains(r#""corrupt": true"#));
-    fs::rename(&to, with_suffix(&to, ".part")).unwrap();
+    fs::create_dir(to.join("RESTORING")).unwrap();
     assert!(recover(&options).is_ok() && to.join("CORRUPT").exists());
 }
 

@@ -10,11 +10,10 @@ use std::path::PathBuf;
 
 use raft_etcd::{InitialMember, RestoredMember};
 use raft_runtime::{Member, Membership, NodeId};
-use raft_service::data_dir::log_files;
-use raft_service::data_dir::replace::{Staging, replace};
+use raft_service::data_dir::{DataDir, Staging, log_files};
 
-use super::{NewCluster, RestoreError, RestoreOptions, write_directory};
-use crate::commands::data_dir::{LAYOUT, link_log};
+use super::{NewCluster, RestoreOptions, write_directory};
+use crate::commands::data_dir::link_log;
 use crate::commands::guard::GUARD;
 use crate::commands::progress::Progress;
 use crate::config::{Config, Url};
@@ -76,6 +75,7 @@ impl Conversion {
     pub(crate) fn run(
         &self,
         config: &Config,
+        directory: &DataDir,
         finish: impl FnOnce(&Staging) -> io::Result<()>,
     ) -> io::Result<()> {
         tracing::info!("converting a data directory that was restored with etcd's tools");
@@ -83,7 +83,7 @@ impl Conversion {
         if let Some(log) = &config.wal_dir {
             link_log(&config.data_dir, log)?;
         }
-        let restored = replace(&config.data_dir, &LAYOUT, |staging| {
+        let restored = directory.replace(|staging| {
             let (data_dir, wal_dir) = (staging.data_dir.clone(), Some(staging.wal_dir.clone()));
             let options = RestoreOptions {
                 file: config.data_dir.clone(),
@@ -95,13 +95,9 @@ impl Conversion {
                 is_for_mirror: false,
                 config: Box::new(Config { data_dir, wal_dir, ..config.clone() }),
             };
-            let restored = write_directory(&options, &self.cluster).map_err(|error| {
-                // The advice to remove the incomplete directory doesn't apply here.
-                if let RestoreError::Found { error, .. } = error {
-                    return io::Error::other(error);
-                }
-                io::Error::other(error)
-            })?;
+            let (restored, restore) =
+                write_directory(&options, &self.cluster).map_err(io::Error::other)?;
+            restore.finish().map_err(io::Error::other)?;
             finish(staging).map(|()| restored)
         })?;
         for note in &restored.notes {

@@ -16,6 +16,7 @@ use raft_api::prost::encoding::{bytes, decode_varint, uint32, uint64};
 use raft_core::Checksum;
 use raft_etcd::{LogEntry, Request, RequestHeader, StoppedMember};
 use raft_kv::{KvStore, RangeRequest, RequestError};
+use raft_runtime::{FileStorage, GroupId, Storage as _};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
@@ -401,7 +402,9 @@ fn a_directory_that_etcd_has_restored_is_converted_with_its_own_ids() {
         let sample = unpack(version);
         let config = member_in(&sample);
         let conversion = Conversion::examine(&config).unwrap().expect("it has never served");
-        conversion.run(&config, |_| Ok(())).unwrap();
+        conversion
+            .run(&config, &DataDir::lock(sample.path(), &LAYOUT).unwrap(), |_| Ok(()))
+            .unwrap();
 
         let ids = [1, 2, 3].map(|n| MemberId::of([format!("http://10.0.0.{n}:2380")], "restored"));
         let mut storage = FileStorage::open(sample.path()).unwrap();

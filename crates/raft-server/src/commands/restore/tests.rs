@@ -6,7 +6,7 @@ use raft_api::{authpb, etcdserverpb as pb};
 use raft_backup::{Encoder, Header};
 use raft_etcd::{DatabaseWriter, Layout, bucket};
 use raft_kv::{Command, PutRequest, RangeRequest};
-use raft_runtime::{EntryId, GroupId, Index, Storage as _, Term};
+use raft_runtime::{EntryId, FileStorage, GroupId, Index, Storage as _, Term};
 use tempfile::TempDir;
 
 use super::*;
@@ -208,8 +208,12 @@ fn a_directory_that_is_not_empty_is_refused() {
     let own = directory.path().join("n1");
     fs::create_dir_all(own.join("lost+found")).unwrap();
     restore_as(&directory, &sound(), 1, &[]).unwrap();
-    let said = restore_as(&directory, &sound(), 1, &[]).unwrap_err().to_string();
-    assert!(said.contains("n1 is not empty (found "), "{said}");
+    restore_as(&directory, &sound(), 1, &[]).expect("the same restore has the same result");
+    for other in ["--bump-revision=1", "--initial-cluster-token=other", "--for-mirror"] {
+        let said = restore_as(&directory, &sound(), 1, &[other]).unwrap_err().to_string();
+        assert!(said.contains("n1 is not empty (found "), "{said}");
+    }
+    assert_eq!(found_in(&directory, 1).0.store.revision(), 4);
 }
 
 /// The log lies where the member will look for it. A directory with the log of another is refused.
@@ -218,11 +222,10 @@ fn a_second_restore_neither_runs_beside_the_first_nor_removes_what_that_has_writ
     let directory = TempDir::new().unwrap();
     fs::write(directory.path().join("backup"), sound()).unwrap();
     let options = RestoreOptions::parse(&words(&directory, 1, &[]), &[]).unwrap();
-    let first = read_marked(&options).unwrap();
-    assert!(restore(&options).unwrap_err().to_string().contains("another restore is writing"));
+    let first = Restore::begin(&options.config.data_dir, &LAYOUT).unwrap();
+    assert!(restore(&options).unwrap_err().to_string().contains("is in use"));
     drop(first);
     restore(&options).unwrap();
-    assert!(matches!(read_marked(&options), Err(RestoreError::NotEmpty { .. })));
     found_in(&directory, 1);
 }
 

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use raft_runtime::{Halted, KeyringError, StartError, StorageError};
+use raft_service::data_dir::{FENCE, Fence};
 use tokio::task::JoinError;
 
-use crate::commands::recover::write::{FENCE, Fence};
 use crate::config::ConfigError;
 use crate::config::self_signed::CertificateError;
 use crate::member::join;
@@ -99,8 +99,8 @@ pub enum ServeError {
     },
     /// A restore into the data directory hasn't finished.
     #[error(
-        "data directory {path} has an unfinished restore; if raftd restore is no longer running, \
-         empty the directory and restore again"
+        "data directory {path} has an unfinished restore or recovery; if that command is no longer \
+         running, run it again"
     )]
     UnfinishedRestore {
         /// The directory.
@@ -117,7 +117,8 @@ pub enum ServeError {
     /// `raftd recover` has replaced this data directory with a new one.
     #[error(
         "data directory {path} was replaced by raftd recover, which created {} (cluster {}); start \
-         this member with --data-dir={}, or if that directory is missing, run raftd recover again",
+         this member with --data-dir={}, or if that directory is missing or unfinished, run raftd \
+         recover again",
         .fence.into.display(),
         .fence.cluster,
         quote_path(&.fence.into)

@@ -8,14 +8,13 @@
 //! members were down at that moment, each of them would otherwise start a cluster of its own.
 
 use raft_runtime::{Keyring, NodeId, PortCheck, StartError};
-use raft_service::data_dir::replace;
-use raft_service::recovery::survey::check_stopped;
+use raft_service::data_dir::{DataDir, DirectoryError, is_being_replaced};
 use tokio::runtime::Handle;
 
 use super::ServeError;
 use super::storage::{check_directory, place_log};
 use super::undo::Undo;
-use crate::commands::data_dir::{LAYOUT, is_etcds};
+use crate::commands::data_dir::is_etcds;
 use crate::commands::recover::in_place::{force_new_cluster, must_be_meant_alone, was_forced};
 use crate::commands::restore::convert::Conversion;
 use crate::config::{BackupConfig, Config, ConfigError};
@@ -30,24 +29,24 @@ use crate::shell::quote_path;
 pub(super) fn prepare(config: &Config) -> Result<Undo, ServeError> {
     let path = config.data_dir.display().to_string();
     let failed = |source| ServeError::Replace { path: path.clone(), source };
-    let undo = Undo::begin(config).map_err(failed)?;
-    if let Err(error) = check_stopped(&config.data_dir) {
-        // Whatever changes in the directory is the work of the running member.
-        undo.keep();
-        return Err(ServeError::Storage { path, source: Box::new(error) });
-    }
+    let undo = Undo::begin(config).map_err(|error| {
+        if let DirectoryError::Storage(error) = error {
+            return ServeError::Storage { path: path.clone(), source: Box::new(error) };
+        }
+        failed(std::io::Error::other(error))
+    })?;
     check_settings(config)?;
-    if replace::is_pending(&config.data_dir) {
+    if is_being_replaced(&config.data_dir) {
         // After the crash, a rollback may have started etcd on the files that would be deleted.
         if is_etcds(&config.data_dir) && matches!(Conversion::examine(config), Ok(None)) {
             return Err(ServeError::MixedDirectory { path });
         }
         tracing::info!("finishing the interrupted replacement of the data directory");
     }
-    replace::finish(&config.data_dir, &LAYOUT).map_err(failed)?;
+    undo.directory.finish_replacement().map_err(failed)?;
 
     if let Some(conversion) = check_directory(config)? {
-        convert(config, &conversion)?;
+        convert(config, &undo.directory, &conversion)?;
     }
     if !config.data_dir.join("SUPER").exists() {
         return must_allow_first_start(config).map(|()| undo);
@@ -60,12 +59,16 @@ pub(super) fn prepare(config: &Config) -> Result<Undo, ServeError> {
         );
     } else if config.forces_new_cluster {
         place_log(config)?;
-        force_new_cluster(config).map_err(ServeError::ForceNewCluster)?;
+        force_new_cluster(config, &undo.directory).map_err(ServeError::ForceNewCluster)?;
     }
     Ok(undo)
 }
 
-fn convert(config: &Config, conversion: &Conversion) -> Result<(), ServeError> {
+fn convert(
+    config: &Config,
+    directory: &DataDir,
+    conversion: &Conversion,
+) -> Result<(), ServeError> {
     let (name, cluster) = (&conversion.name, &conversion.cluster);
     let node = NodeId::new(cluster.member.get()).expect("a restored member's ID is not zero");
     let is_alone = cluster.membership.members().len() == 1;
@@ -78,8 +81,8 @@ fn convert(config: &Config, conversion: &Conversion) -> Result<(), ServeError> {
         must_be_meant_alone(config).map_err(ServeError::ForceNewCluster)?;
     }
     let own_name = if config.stated.name { &config.name } else { name };
-    let converted =
-        conversion.run(config, |staging| remembered::write(&staging.data_dir, NAME, own_name));
+    let converted = conversion
+        .run(config, directory, |staging| remembered::write(&staging.data_dir, NAME, own_name));
     converted.map_err(|source| ServeError::Convert {
         path: config.data_dir.display().to_string(),
         source,

@@ -5,17 +5,14 @@ use std::{fs, io};
 use raft_runtime::{
     Corruption, FileOptions, FileStorage, GroupId, RecoveryReport, Restored, Storage as _, SyncMode,
 };
-use raft_service::data_dir::private::keep_private;
-use raft_service::data_dir::replace;
+use raft_service::data_dir::{fence_of, is_being_replaced, is_unfinished, keep_private};
 
 use super::ServeError;
-use crate::commands::recover::write::fence_of;
 use crate::commands::restore::convert::Conversion;
 use crate::commands::{data_dir, guard};
 use crate::config::Config;
 use crate::config::memory::Memory;
 use crate::member::join::{MemberIdentity, has_running_peer};
-use crate::member::marker::RESTORING;
 
 /// Opens a data directory that has been prepared.
 pub(super) fn open_storage(config: &Config) -> Result<(FileStorage, Restored), ServeError> {
@@ -78,10 +75,10 @@ pub(crate) fn check_directory(config: &Config) -> Result<Option<Conversion>, Ser
         let source = io::Error::other("that directory is reserved for etcd; remove the flag");
         return Err(ServeError::LogDirectory { path: log, source });
     }
-    if replace::is_pending(&config.data_dir) {
+    if is_being_replaced(&config.data_dir) {
         return Ok(None);
     }
-    if config.data_dir.join(RESTORING).exists() {
+    if is_unfinished(&config.data_dir) {
         return Err(ServeError::UnfinishedRestore { path });
     }
     match fence_of(&config.data_dir) {
