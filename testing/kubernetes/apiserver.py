@@ -4,12 +4,15 @@
 Usage: apiserver.py RAFTD KUBE_APISERVER [SECONDS]
 
 Clients create, update, list and watch ConfigMaps of 16 KB while members are killed. The status is 0
-if no acknowledged write is missing from a list or from the watch. It needs openssl.
+if no acknowledged write is missing from a list or from the watch. Then the cluster is restored under
+an API server with a watch cache, which has to show the restored objects. It needs openssl.
 """
 
+import base64
 import http.client
 import json
 import random
+import shutil
 import socket
 import ssl
 import subprocess
@@ -17,6 +20,7 @@ import sys
 import tempfile
 import threading
 import time
+import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -55,24 +59,31 @@ class Run:
         with open(self.directory / f"{name}.log", "ab") as log:
             self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
 
-    def start_member(self, place: int) -> None:
+    def member_flags(self, place: int) -> list[str]:
         cluster = ",".join(f"n{at}={url}" for at, url in enumerate(self.peers))
         client, peer = self.clients[place], self.peers[place]
-        self.launch(
-            f"n{place}", self.raftd, f"--name=n{place}", f"--data-dir={self.directory}/n{place}",
+        return [
+            f"--name=n{place}", f"--data-dir={self.directory}/n{place}",
             f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
             f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
             f"--initial-cluster={cluster}", "--snapshot-count=500", "--snapshot-catchup-entries=50",
             "--incremental-snapshots", "--value-cache-bytes=100000",
-        )
+            "--initial-cluster-token=kubernetes",
+        ]
 
-    def start_apiserver(self, program: str) -> None:
+    def start_member(self, place: int) -> None:
+        self.launch(f"n{place}", self.raftd, *self.member_flags(place))
+
+    def stop(self, name: str) -> None:
+        self.processes[name].kill()
+        self.processes[name].wait()
+
+    def start_apiserver(self, program: str, *flags: str) -> None:
         key, tokens = self.directory / "key.pem", self.directory / "tokens.csv"
         subprocess.run(["openssl", "genrsa", "-out", key], check=True, capture_output=True)
         tokens.write_text("token,admin,1,system:masters\n")
-        # Without its own cache, each list and each watch reaches raftd.
         self.launch(
-            "apiserver", program, f"--etcd-servers={','.join(self.clients)}", "--watch-cache=false",
+            "apiserver", program, f"--etcd-servers={','.join(self.clients)}", *flags,
             "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
             "--endpoint-reconciler-type=none", f"--secure-port={self.port}",
             f"--cert-dir={self.directory}", f"--token-auth-file={tokens}",
@@ -146,7 +157,8 @@ class Run:
     def test(self, apiserver: str, seconds: float) -> str:
         for place in range(3):
             self.start_member(place)
-        self.start_apiserver(apiserver)
+        # Without its own cache, each list and each watch reaches raftd.
+        self.start_apiserver(apiserver, "--watch-cache=false")
         since: list[str] = []
 
         def first_list() -> None:
@@ -173,6 +185,59 @@ class Run:
         assert len(self.written) > 10 * kills and not self.faults, (len(self.written), self.faults)
         return f"{len(self.written)} writes, {kills} kills, {self.lists} lists: nothing is missing"
 
+    def save(self, file: Path) -> None:
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"{self.clients[0]}/v3/maintenance/snapshot", b"{}", 60) as lines:
+            parts = (json.loads(line)["result"].get("blob", "") for line in lines)
+            file.write_bytes(b"".join(map(base64.b64decode, parts)))
+
+    def succeeds(self, method: str, path: str, body: object = None) -> bool:
+        try:
+            return self.call(method, path, body).status < 300
+        except FAILURES:
+            return False
+
+    def shows(self, expected: dict[str, int]) -> bool:
+        """Whether a list from the watch cache and a consistent one both have these rounds."""
+        try:
+            paths = [f"{MAPS}?labelSelector=restore{more}" for more in ("&resourceVersion=0", "")]
+            pages = [json.load(self.call("GET", path)) for path in paths]
+        except FAILURES:
+            return False
+        return all(dict(map(round_of, page.get("items", []))) == expected for page in pages)
+
+    def test_restore(self, apiserver: str) -> str:
+        self.is_over = True
+        self.stop("apiserver")
+        self.start_apiserver(apiserver)
+
+        def write(method: str, name: str, round_: int) -> None:
+            metadata = {"name": name, "labels": {"restore": "yes"}}
+            body = {"metadata": metadata, "data": content(name, round_)}
+            path = MAPS if method == "POST" else f"{MAPS}/{name}"
+            assert self.succeeds(method, path, None if method == "DELETE" else body), (method, name)
+
+        self.wait("the second start", lambda: self.succeeds("GET", "/readyz"))
+        saved, backup = {"changed": 0, "deleted": 0}, self.directory / "backup.db"
+        for name in saved:
+            write("POST", name, 0)
+        self.save(backup)
+        for round_ in (1, 2):
+            write("PUT", "changed", round_)
+            write("DELETE", "deleted", 0)
+            write("POST", "lost", 0)
+            self.wait("the cache", lambda: self.shows({"changed": round_, "lost": 0}))
+            for place in range(3):
+                self.stop(f"n{place}")
+                shutil.rmtree(self.directory / f"n{place}")
+                restore = [self.raftd, "restore", str(backup), *self.member_flags(place)]
+                restored = subprocess.run(restore, check=False, capture_output=True)
+                assert restored.returncode == 0, restored.stderr
+            for place in range(3):
+                self.start_member(place)
+            self.wait("the list of the restored objects", lambda: self.shows(saved))
+        return "2 restores of one backup: the running API server shows the restored objects"
+
 
 def main() -> None:
     if len(sys.argv) not in (3, 4):
@@ -181,6 +246,7 @@ def main() -> None:
         run = Run(sys.argv[1], Path(directory))
         try:
             print(run.test(sys.argv[2], float(sys.argv[3]) if sys.argv[3:] else 120))
+            print(run.test_restore(sys.argv[2]))
         except AssertionError:
             for log in Path(directory).glob("*.log"):
                 print(log.name, *log.read_text().splitlines()[-10:], sep="\n", file=sys.stderr)

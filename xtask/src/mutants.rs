@@ -206,6 +206,9 @@ impl SourceCopy {
         if id.starts_with('V') {
             // These are bugs of the store, which only one test puts into the simulator.
             cargo.args(["--workspace", "--test", "simulated_kv"]);
+        } else if id.starts_with('K') {
+            // The server has its own simulation of restores.
+            cargo.args(["--package", "raftd", "--lib"]);
         } else {
             cargo.args(["--package", "raft-core", "--package", "raft-storage", "--tests"]);
             cargo.args(["--package", "raft-sim", "--package", "raft-archive"]);

@@ -3,7 +3,8 @@
 //! A hash shows only that a snapshot is a true copy, also of a damaged database. But behind the
 //! compacted revision etcd keeps every change, so three rules hold there:
 //!
-//! * No revision is left out, except before the empty record of `--bump-revision`.
+//! * No revision is left out, except before an empty record, which ends the revisions that a
+//!   restore has skipped.
 //! * The changes of a revision have the numbers 0, 1, 2 and so on.
 //! * Each change of a key continues the one before it, which may be an older one.
 
@@ -60,22 +61,24 @@ impl Gaps {
         let next_main = last_main.saturating_add(1);
         let next_sub = if main == last_main { last_sub.saturating_add(1) } else { 0 };
         let loss = if key.is_empty() {
-            let is_bump = main > next_main && sub == 0 && !record.is_deletion;
-            (!is_bump).then(|| format!("a record of revision {main} is empty"))
+            if main > next_main && sub == 0 && !record.is_deletion {
+                return;
+            }
+            format!("a record of revision {main} is empty")
         } else if main - 1 > next_main {
-            Some(format!("revisions {next_main} to {} are missing", main - 1))
+            format!("revisions {next_main} to {} are missing", main - 1)
         } else if main > next_main {
-            Some(format!("revision {next_main} is missing"))
+            format!("revision {next_main} is missing")
         } else if sub != next_sub {
-            Some(format!("change {next_sub} of revision {main} is missing"))
+            format!("change {next_sub} of revision {main} is missing")
         } else if !is_next_of_key {
             let key = key.escape_ascii();
-            Some(format!("a change to key \"{key}\" before revision {main} is missing"))
+            format!("a change to key \"{key}\" before revision {main} is missing")
         } else {
             return;
         };
         self.whole_from = main;
-        self.first_loss = self.first_loss.take().or(loss);
+        self.first_loss.get_or_insert(loss);
     }
 
     /// Returns the revision after which the history is complete, or 0 if the whole history is

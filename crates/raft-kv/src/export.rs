@@ -33,6 +33,13 @@ impl Export {
         self.mvcc.compacted().get()
     }
 
+    /// Returns the revisions that the store has [skipped to](crate::KvStore::skip_to) since its
+    /// compacted revision, in ascending order. They have no changes.
+    pub fn skips(&self) -> impl Iterator<Item = i64> {
+        let ends = self.mvcc.gaps().iter().map(|gap| gap.to);
+        ends.filter(|to| *to > self.mvcc.compacted()).map(Revision::get)
+    }
+
     /// Users and roles.
     pub fn auth(&self) -> &AuthStore {
         &self.auth

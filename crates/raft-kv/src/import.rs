@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::auth::AuthStore;
 use crate::lease::Leases;
-use crate::mvcc::{Mvcc, Revision, Value, Version, Written};
+use crate::mvcc::{Gap, Mvcc, Revision, Value, Version, Written};
 use crate::store::KvStore;
 use crate::{KeyValue, LEASE_TTL_MAX, Values};
 
@@ -38,8 +38,9 @@ use crate::{KeyValue, LEASE_TTL_MAX, Values};
 pub struct Import {
     mvcc: Mvcc,
     leases: Leases,
-    /// The revision of the last change.
+    /// The revision of the last change, or the end of a later gap.
     last: Revision,
+    gaps: Vec<Gap>,
     /// The last revision with a change that does not fit to the one before.
     torn: Revision,
     /// Whether any put had a lease. Otherwise the search for attached keys is left out.
@@ -87,6 +88,7 @@ impl Import {
             mvcc,
             leases: Leases::default(),
             last: Revision::new(0),
+            gaps: Vec::new(),
             torn: Revision::NEVER,
             has_leased_keys: false,
         }
@@ -176,10 +178,20 @@ impl Import {
         Ok(is_next)
     }
 
+    /// Notes that the other system [skipped to](KvStore::skip_to) this revision after the changes
+    /// so far. Does nothing unless the revision is later than those changes.
+    pub fn skip_to(&mut self, revision: i64) {
+        let (after, to) = (self.last.max(Revision::FRESH), Revision::new(revision));
+        if after < to {
+            self.gaps.push(Gap { after, to });
+            self.last = to;
+        }
+    }
+
     /// Finishes the import. `revision` is the store's current revision. `compacted` is the oldest
     /// readable revision, or -1 if the store was never compacted.
     pub fn finish(self, auth: AuthStore, revision: i64, compacted: i64) -> Imported {
-        let Self { mut mvcc, mut leases, last, torn, has_leased_keys } = self;
+        let Self { mut mvcc, mut leases, last, mut gaps, torn, has_leased_keys } = self;
         let reported = Revision::new(compacted).max(Revision::NEVER);
         let revision = Revision::new(revision).max(last).max(reported).max(Revision::FRESH);
         let mut compacted = reported.max(torn);
@@ -187,6 +199,12 @@ impl Import {
             // Revisions without changes are compacted so that no client can read them.
             compacted = revision;
         }
+        // Before the compacted revision, a revision without a change needn't have been skipped.
+        gaps.retain_mut(|gap| {
+            gap.after = gap.after.max(compacted);
+            gap.after < gap.to
+        });
+        mvcc.set_gaps(&gaps);
         mvcc.end_import(revision, compacted);
         let mut missing_leases = Vec::new();
         for (key, lease) in has_leased_keys.then(|| mvcc.attached()).into_iter().flatten() {

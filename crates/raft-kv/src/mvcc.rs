@@ -18,6 +18,7 @@ mod changes;
 mod compact;
 mod compare;
 mod cost;
+mod gaps;
 mod history;
 mod index;
 mod moving;
@@ -44,6 +45,7 @@ pub use self::answer::{AnswerReader, Unanswered, Unread};
 pub use self::changes::{Changes, View};
 pub(crate) use self::compare::{Path, orders_values};
 pub use self::cost::Cost;
+pub(crate) use self::gaps::Gap;
 pub(crate) use self::history::Change;
 use self::history::History;
 use self::index::Index;
@@ -70,6 +72,7 @@ pub(crate) struct Mvcc {
     revision: Revision,
     /// The oldest revision that can be read.
     compacted: Revision,
+    gaps: Arc<[Gap]>,
     /// The first change that reclaiming has not looked at.
     unreclaimed: ChangeNumber,
     /// Memory held by keys, values and their bookkeeping, as far as it can be counted.
@@ -120,6 +123,7 @@ impl Default for Mvcc {
             history: History::default(),
             revision: Revision::FRESH,
             compacted: Revision::NEVER,
+            gaps: Arc::default(),
             unreclaimed: 0,
             bytes: 0,
             unreleased: 0,
@@ -305,7 +309,7 @@ impl Mvcc {
         blob_ids: &[u8],
     ) {
         assert!(revision >= self.compacted, "the past does not change");
-        assert!(revision <= self.revision.next(), "revisions have no gaps");
+        assert!(revision <= self.revision.next(), "a change skips no revision");
         self.revision = self.revision.max(revision);
         let links = self.history.next_links(self.index.at(place));
         let version = self.new_version(key, revision, written, links, blob_ids);

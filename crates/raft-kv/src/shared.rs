@@ -309,6 +309,12 @@ impl SharedStore {
         self.read().compacted_revision()
     }
 
+    /// Returns the revision that was the newest one `count` writes ago. Revisions that were
+    /// [skipped](KvStore::skip_to) don't count.
+    pub fn revision_before(&self, count: i64) -> i64 {
+        self.read().mvcc().revision_before(count)
+    }
+
     /// Statistics of the store.
     pub fn stats(&self) -> Stats {
         self.read().stats()

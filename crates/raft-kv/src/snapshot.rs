@@ -1,10 +1,11 @@
 //! The whole store as a stream of chunks, and back.
 //!
 //! ```text
-//! snapshot   "rkvs"  version  revision  compacted  [auth  [leases]]  record*  end
-//! version    1 without auth, 2 with it, 3 with auth and leases
+//! snapshot   "rkvs"  version  revision  compacted  [auth  [leases  [gaps]]]  record*  end
+//! version    1 without auth, 2 with it, 3 with auth and leases, 4 with gaps too
 //! auth       length, then users, roles and the enabled flag (auth/bytes.rs); 0 if there are none
-//! leases     length, then the leases without their keys (lease.rs)
+//! leases     length, then the leases without their keys (lease.rs); 0 if there are none
+//! gaps       their number, then the revisions before and after each (mvcc/gaps.rs)
 //! base       1  key  create_revision  mod_revision  version  lease  value
 //! put        2  key  create_revision  mod_revision  version  lease  value
 //! delete     3  key  mod_revision
@@ -22,7 +23,7 @@
 //!   no meaning.
 //! * The digest is that of the state, computed from what was read: it covers every field.
 //! * The keys of a lease are not stored with it: each key names its lease.
-//! * A store that never had a lease or a user is written as version 2 or 1: older builds read it.
+//! * A store is written in the lowest version that can hold it, so that older builds read it.
 //! * Only an incremental snapshot has *large* records: for values above 1 KiB, each MiB of which is
 //!   a blob. The digest covers their ids instead, so such a snapshot does not read the values.
 //! * A rejected snapshot leaves the store unchanged.
@@ -69,7 +70,7 @@ pub enum Large {
 ///
 /// `leases` are those of [`lease_bytes`].
 pub(crate) fn digest(mvcc: &Mvcc, auth: &AuthStore, leases: &[u8]) -> Result<u64, ValueError> {
-    let digest = begin_digest(mvcc.revision(), mvcc.compacted(), &auth_bytes(auth), leases);
+    let digest = begin_digest(mvcc, &auth_bytes(auth), leases);
     digest_history(digest, mvcc, mvcc.revision(), Large::Bytes, &|| false)
 }
 
@@ -81,7 +82,7 @@ pub(crate) fn digest_keys(
     large: Large,
     stops: &dyn Fn() -> bool,
 ) -> Result<u64, ValueError> {
-    digest_history(begin_digest(until, mvcc.compacted(), &[], &[]), mvcc, until, large, stops)
+    digest_history(digest_revisions(until, mvcc.compacted()), mvcc, until, large, stops)
 }
 
 fn digest_history(
@@ -123,16 +124,26 @@ fn ids_of(version: &Version) -> Cow<'_, [u8]> {
     }
 }
 
-fn begin_digest(revision: Revision, compacted: Revision, auth: &[u8], leases: &[u8]) -> Digest {
+fn digest_revisions(revision: Revision, compacted: Revision) -> Digest {
     let mut digest = Digest::default();
     digest.number(revision.get());
     digest.number(compacted.get());
+    digest
+}
+
+fn begin_digest(mvcc: &Mvcc, auth: &[u8], leases: &[u8]) -> Digest {
+    let mut digest = digest_revisions(mvcc.revision(), mvcc.compacted());
     if !auth.is_empty() {
         digest.slice(auth);
     }
     if !leases.is_empty() {
         digest.number(i64::from(VERSION_WITH_LEASES));
         digest.slice(leases);
+    }
+    for gap in mvcc.gaps() {
+        digest.number(i64::from(VERSION_WITH_GAPS));
+        digest.number(gap.after.get());
+        digest.number(gap.to.get());
     }
     digest
 }
@@ -286,6 +297,7 @@ impl FrozenStore {
                 out.buffer.write(MAGIC);
                 let auth = auth_bytes(&self.auth);
                 let version = match (auth.is_empty(), self.leases.is_empty()) {
+                    _ if !self.mvcc.gaps().is_empty() => VERSION_WITH_GAPS,
                     (_, false) => VERSION_WITH_LEASES,
                     (false, true) => VERSION_WITH_AUTH,
                     (true, true) => VERSION,
@@ -300,7 +312,14 @@ impl FrozenStore {
                 if version >= VERSION_WITH_LEASES {
                     out.buffer.slice(&self.leases);
                 }
-                out.digest = begin_digest(revision, compacted, &auth, &self.leases);
+                if version >= VERSION_WITH_GAPS {
+                    out.buffer.length(self.mvcc.gaps().len());
+                    for gap in self.mvcc.gaps() {
+                        out.buffer.signed(gap.after.get());
+                        out.buffer.signed(gap.to.get());
+                    }
+                }
+                out.digest = begin_digest(&self.mvcc, &auth, &self.leases);
                 Stage::Base(None)
             }
             Stage::Base(after) => {
@@ -360,6 +379,7 @@ const MAGIC: &[u8; 4] = b"rkvs";
 const VERSION: u8 = 1;
 const VERSION_WITH_AUTH: u8 = 2;
 const VERSION_WITH_LEASES: u8 = 3;
+const VERSION_WITH_GAPS: u8 = 4;
 
 const TAG_END: u8 = 0;
 const TAG_BASE: u8 = 1;

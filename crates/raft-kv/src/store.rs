@@ -192,7 +192,14 @@ impl KvStore {
 
     fn change_auth(&mut self, caller: Option<Caller<'_>>, change: &AuthChange<'_>) -> Answer {
         self.auth.check_change(caller)?;
-        Arc::make_mut(&mut self.auth).apply(change)?;
+        let auth = Arc::make_mut(&mut self.auth);
+        let before = auth.revision();
+        auth.apply(change)?;
+        // A signed token names an auth revision, and a lost history may have used the next ones.
+        // They're skipped only now, so that the tokens of the restored users stay valid.
+        if let Some(gap) = self.mvcc.gaps().last().filter(|_| auth.revision() != before) {
+            auth.advance_to(gap.to.get().cast_unsigned());
+        }
         Ok(Response::Auth(AuthResponse { revision: self.revision() }))
     }
 
@@ -346,10 +353,7 @@ impl KvStore {
         &self,
         revision: i64,
     ) -> Result<impl Iterator<Item = &Change>, RequestError> {
-        let (requested, compacted) = (revision, self.compacted_revision());
-        if requested < compacted {
-            return Err(RequestError::Compacted { requested, compacted });
-        }
+        self.mvcc.refuse_changes_from(revision)?;
         Ok(self.mvcc.changes_from(Revision::new(revision)))
     }
 
@@ -360,12 +364,24 @@ impl KvStore {
         self.mvcc.reclaim(changes_max)
     }
 
+    /// Continues at `revision`, so that a restored store doesn't reuse the revisions of lost
+    /// writes. Returns `false` and leaves the store unchanged unless `revision` is in the future.
+    ///
+    /// The skipped revisions count as compacted, but older ones stay readable. You can still ask
+    /// for the [`events`](Self::events) that follow the last revision before the gap.
+    ///
+    /// Every node must make this change at the same log entry. Versions before 0.5 can't read the
+    /// store's snapshots afterward.
+    pub fn skip_to(&mut self, revision: i64) -> bool {
+        self.mvcc.skip_to(Revision::new(revision))
+    }
+
     /// Increases the current revision by `by`, compacts all older revisions, and returns the new
     /// revision. If the revision would overflow, this returns `None` and leaves the store
     /// unchanged.
     ///
-    /// Use this after restoring from a backup. Clients that saw later revisions then get a
-    /// compaction error, instead of seeing different changes under the same revision numbers.
+    /// This is what etcd's `--bump-revision` does. To keep the history, use
+    /// [`skip_to`](Self::skip_to).
     ///
     /// This change isn't replicated, so only make it before the store is in use.
     pub fn bump_revision(&mut self, by: u64) -> Option<i64> {

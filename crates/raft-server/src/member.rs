@@ -27,6 +27,7 @@ mod list;
 pub(crate) mod marker;
 pub(crate) mod mirror;
 pub(crate) mod moves;
+pub(crate) mod new_revisions;
 pub(crate) mod outsiders;
 pub mod peer_client;
 pub(crate) mod readiness;
@@ -109,9 +110,8 @@ pub struct Member {
     pub(crate) turns: Turns,
     /// The long answers to writes.
     pub(crate) handover: Handover,
-    /// The alarm about data that differs from that of the other members.
+    /// Set while this member's data is known to differ from the majority's.
     pub(crate) corrupt: Marker,
-    pub(crate) fitness: fitness::Fitness,
     /// Whether this member's disk has recently been slow.
     pub(crate) disk_watch: slow_disk::DiskWatch,
     /// Whether this member may answer from its own store.
@@ -158,35 +158,23 @@ impl Member {
     }
 
     /// Refuses writes while the alarm CORRUPT is raised, by this member or by a client.
-    pub(crate) fn must_not_be_corrupt(&self) -> Result<(), EtcdError> {
-        if self.has_raised(AlarmType::Corrupt) {
-            return Err(EtcdError::Corrupt);
-        }
-        self.must_have_right_data()
+    pub(crate) fn must_not_be_corrupt(&self) -> Result<(), Status> {
+        self.must_have_right_data()?;
+        if self.has_raised(AlarmType::Corrupt) { Err(EtcdError::Corrupt.into()) } else { Ok(()) }
     }
 
     /// Refuses a write that cannot succeed here. Nothing was proposed yet, so each error says that
     /// it was not applied.
-    pub(crate) fn must_take_writes(&self) -> Result<(), EtcdError> {
+    pub(crate) fn must_take_writes(&self) -> Result<(), Status> {
         self.must_not_be_excluded().map_err(|_| EtcdError::NoLeader)?;
         self.must_not_be_corrupt()?;
-        self.log.must_not_be_isolated()
-    }
-
-    /// Refuses reads while the data of this member is known to differ from that of the others.
-    pub(crate) fn must_have_right_data(&self) -> Result<(), EtcdError> {
-        if self.corrupt.is_set() { Err(EtcdError::Corrupt) } else { Ok(()) }
+        Ok(self.log.must_not_be_isolated()?)
     }
 
     /// Ends a stream at a member that serves no data any more. The code is `Unavailable`, because
     /// etcd's clients then continue at another member.
     pub(crate) fn must_serve_streams(&self) -> Result<(), Status> {
-        if self.corrupt.is_set() {
-            return Err(Status::unavailable(
-                "etcdserver: this member's data has diverged from the rest of the cluster; use \
-                 another member",
-            ));
-        }
+        self.must_have_right_data()?;
         self.must_not_be_excluded()
     }
 

@@ -4,6 +4,7 @@
 //! enforces the storage quota, runs automatic compaction, and delivers events to watches.
 
 pub(crate) mod auto_compaction;
+pub(crate) mod gate;
 pub(crate) mod handover;
 pub(crate) mod isolation;
 pub(crate) mod overtaken;

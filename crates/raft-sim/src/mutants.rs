@@ -22,8 +22,8 @@ impl Mutant {
     /// Whether the bug is in `raft-core`. The others are in `raft-storage`, `raft-archive` and
     /// `raft-kv`.
     pub fn is_in_core(&self) -> bool {
-        let is_storage =
-            self.id.starts_with(['B', 'D', 'G', 'V']) || ["E4a", "C9a", "C13b"].contains(&self.id);
+        let is_storage = self.id.starts_with(['B', 'D', 'G', 'K', 'V'])
+            || ["E4a", "C9a", "C13b"].contains(&self.id);
         !is_storage || ["D1", "D17c", "D23a", "D24", "D26"].contains(&self.id)
     }
 
@@ -508,6 +508,12 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("B8", "DUR", "A leader applies its own retention to backups that others have written."),
     mutant("B9", "DUR", "A restore chooses between the backups of a cluster and its clone."),
     mutant("B10", "LIVE", "A restore takes any overlapping backup files for a clone's."),
+    mutant("K1", "LIN", "A member that joins a restored cluster serves the old revisions.")
+        .unseen(OF_THE_STORE),
+    mutant("K2", "LIN", "Two restores of the same backup continue at the same revision.")
+        .unseen(OF_THE_STORE),
+    mutant("K3", "LIN", "A watch resumes after a restore although it has seen one lost write.")
+        .unseen(OF_THE_STORE),
     mutant("V1", "LIN", "A transaction's comparison treats an unreadable value as a missing key.")
         .unseen(OF_THE_STORE),
     mutant("V2", "DUR", "The key-value store deletes value files that it still needs.")

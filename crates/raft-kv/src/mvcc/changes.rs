@@ -89,7 +89,7 @@ impl View {
         since: i64,
         steps_max: usize,
     ) -> Result<Option<Changes>, RequestError> {
-        self.0.refuse_compacted(since)?;
+        self.0.refuse_changes_from(since)?;
         let (range, since) = (KeyRange::new(key, range_end), Revision::new(since));
         if self.0.next_change() - self.0.history.number_at(since) <= as_u64(steps_max) {
             return Ok(Some(self.scan(range, since, usize::MAX)));

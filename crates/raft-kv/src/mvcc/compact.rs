@@ -41,7 +41,8 @@ impl Mvcc {
         if requested <= self.compacted.get() {
             return Err(RequestError::Compacted { requested, compacted: self.compacted.get() });
         }
-        self.compacted = Revision::new(requested);
+        let gap = self.gap_around(requested);
+        self.compacted = Revision::new(gap.map_or(requested, |gap| gap.to.get()));
         Ok(CompactionResponse { revision: current })
     }
 

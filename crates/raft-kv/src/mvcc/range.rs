@@ -171,13 +171,6 @@ impl Mvcc {
         Ok(Revision::new(requested))
     }
 
-    pub(super) fn refuse_compacted(&self, requested: i64) -> Result<(), RequestError> {
-        if requested >= self.compacted.get() {
-            return Ok(());
-        }
-        Err(RequestError::Compacted { requested, compacted: self.compacted.get() })
-    }
-
     /// The keys of a range at a revision, in order.
     pub(super) fn keys_at<'a>(
         &'a self,

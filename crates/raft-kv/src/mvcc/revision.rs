@@ -1,5 +1,5 @@
 //! `Revision`, the store's logical clock. Each command that changes something creates one
-//! revision; revisions have no gaps.
+//! revision. Only a restore skips revisions (`gaps.rs`).
 
 /// A point of the store's logical clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -142,9 +142,7 @@ impl SharedStore {
         if revision > current {
             return Err(RequestError::FutureRevision { requested: revision, current }.into());
         }
-        if revision < compacted {
-            return Err(RequestError::Compacted { requested: revision, compacted }.into());
-        }
+        frozen.refuse_compacted(revision)?;
         let digest = snapshot::digest_keys(&frozen, Revision::new(revision), large, stops)?;
         // Either half of the hash can be used.
         let hash = (digest >> 32) as u32;

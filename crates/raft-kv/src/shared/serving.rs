@@ -150,10 +150,14 @@ impl SharedStore {
         View(Arc::new(self.read().mvcc().clone()))
     }
 
-    /// The changes of all keys from a revision on, at most `events_max` of them.
+    /// The changes of all keys from a revision on, at most `events_max` of them. A gap after that
+    /// revision counts as a compaction, because a watch may be waiting for a skipped revision.
     pub fn news(&self, since: i64, events_max: u64) -> Result<News, RequestError> {
         let store = self.read();
         let (mvcc, changes) = (store.mvcc(), store.changes(since)?);
+        if let Some(gap) = mvcc.gaps().last().filter(|gap| since <= gap.to.get()) {
+            return Err(RequestError::Compacted { requested: since, compacted: gap.to.get() });
+        }
         let end = mvcc.revision_beyond(Revision::new(since), events_max);
         if end.get() == since && since <= store.revision() {
             return Ok(News::Large(View(Arc::new(mvcc.clone()))));

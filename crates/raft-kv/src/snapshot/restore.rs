@@ -5,13 +5,15 @@ use raft_core::{Blob, BlobId, SnapshotError, SnapshotSource};
 
 use super::{
     MAGIC, TAG_BASE, TAG_DELETE, TAG_END, TAG_LARGE_BASE, TAG_LARGE_PUT, TAG_PUT, VERSION,
-    VERSION_WITH_LEASES, auth_bytes, begin_digest, feed_record, lease_bytes,
+    VERSION_WITH_GAPS, VERSION_WITH_LEASES, auth_bytes, begin_digest, feed_record, lease_bytes,
 };
 use crate::auth::AuthStore;
 use crate::codec::{Varint, unfold};
 use crate::digest::Digest;
 use crate::lease::Leases;
-use crate::mvcc::{Mvcc, Revision, SMALL_VALUE_BYTES_MAX, Value, Version, Written, decode_ids};
+use crate::mvcc::{
+    Gap, Mvcc, Revision, SMALL_VALUE_BYTES_MAX, Value, Version, Written, decode_ids,
+};
 
 /// Reads a snapshot into a new map, which keeps its values as the `empty` one does. If that has
 /// files, even unused ones, large records come without their values, and the source has to
@@ -26,15 +28,17 @@ pub(crate) fn restore(
 ) -> Result<(Mvcc, AuthStore, Leases), SnapshotError> {
     let has_files = empty.begin_loading();
     let mut stream = Stream { source, chunk: Bytes::new(), at: 0, has_blobs: !has_files };
-    let Header { revision, compacted, auth, mut leases } = read_header(&mut stream)?;
+    let Header { revision, compacted, auth, mut leases, gaps } = read_header(&mut stream)?;
+    let mut mvcc = empty.beginning_at(revision, compacted);
+    mvcc.set_gaps(&gaps);
 
     let mut restored = Restored {
-        mvcc: empty.beginning_at(revision, compacted),
+        digest: begin_digest(&mvcc, &auth_bytes(&auth), &lease_bytes(&leases)),
+        mvcc,
         revision,
         compacted,
         last_key: Bytes::new(),
         last_revision: None,
-        digest: begin_digest(revision, compacted, &auth_bytes(&auth), &lease_bytes(&leases)),
     };
     loop {
         match stream.byte()? {
@@ -65,6 +69,7 @@ struct Header {
     compacted: Revision,
     auth: AuthStore,
     leases: Leases,
+    gaps: Vec<Gap>,
 }
 
 fn read_header(stream: &mut Stream<'_>) -> Result<Header, SnapshotError> {
@@ -74,10 +79,10 @@ fn read_header(stream: &mut Stream<'_>) -> Result<Header, SnapshotError> {
         }
     }
     let version = stream.byte()?;
-    if !(VERSION..=VERSION_WITH_LEASES).contains(&version) {
+    if !(VERSION..=VERSION_WITH_GAPS).contains(&version) {
         let text = format!(
             "unsupported format version {version} (this release supports up to version \
-             {VERSION_WITH_LEASES})"
+             {VERSION_WITH_GAPS})"
         );
         return Err(stream.malformed(&text));
     }
@@ -87,16 +92,36 @@ fn read_header(stream: &mut Stream<'_>) -> Result<Header, SnapshotError> {
         let text = format!("invalid revisions: {revision} compacted at {compacted}");
         return Err(stream.malformed(&text));
     }
-    let has_leases = version == VERSION_WITH_LEASES;
+    let (has_leases, has_gaps) = (version >= VERSION_WITH_LEASES, version >= VERSION_WITH_GAPS);
     let auth =
         if version == VERSION { AuthStore::default() } else { read_auth(stream, has_leases)? };
-    let leases = if has_leases { read_leases(stream)? } else { Leases::default() };
+    let leases = if has_leases { read_leases(stream, has_gaps)? } else { Leases::default() };
     let (revision, compacted) = (Revision::new(revision), Revision::new(compacted));
-    Ok(Header { revision, compacted, auth, leases })
+    let gaps = if has_gaps { read_gaps(stream, revision)? } else { Vec::new() };
+    Ok(Header { revision, compacted, auth, leases, gaps })
 }
 
-fn read_leases(stream: &mut Stream<'_>) -> Result<Leases, SnapshotError> {
+fn read_gaps(stream: &mut Stream<'_>, revision: Revision) -> Result<Vec<Gap>, SnapshotError> {
+    let (mut gaps, mut last) = (Vec::new(), Revision::FRESH);
+    for _ in 0..stream.length()? {
+        let (after, to) = (Revision::new(stream.signed()?), Revision::new(stream.signed()?));
+        if after < last || to <= after || revision < to {
+            return Err(stream.malformed("invalid gap in the revisions"));
+        }
+        gaps.push(Gap { after, to });
+        last = to;
+    }
+    if gaps.is_empty() {
+        return Err(stream.malformed("an empty list of gaps"));
+    }
+    Ok(gaps)
+}
+
+fn read_leases(stream: &mut Stream<'_>, may_be_none: bool) -> Result<Leases, SnapshotError> {
     let bytes = stream.slice()?;
+    if bytes.is_empty() && may_be_none {
+        return Ok(Leases::default());
+    }
     let leases = Leases::decode(&bytes).map_err(|error| stream.malformed(&error.to_string()))?;
     if leases.is_untouched() {
         return Err(stream.malformed("an empty list of leases"));
@@ -216,6 +241,7 @@ impl Restored {
             return Err(stream.malformed(&text));
         }
         let newest = self.last_revision.unwrap_or(self.compacted).max(Revision::FRESH);
+        let newest = self.mvcc.gaps().last().map_or(newest, |gap| newest.max(gap.to));
         if newest != self.revision {
             let (newest, revision) = (newest.get(), self.revision.get());
             let text = format!("changes up to revision {newest}, expected {revision}");

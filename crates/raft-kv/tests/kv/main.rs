@@ -16,6 +16,7 @@ mod answers;
 mod auth;
 mod bytes;
 mod fixture;
+mod gaps;
 mod leases;
 mod model;
 mod properties;

@@ -39,7 +39,9 @@ impl Api {
         self.0.must_have_right_data()?;
         self.0.must_not_be_excluded()?;
         if is_serializable {
-            Box::pin(self.0.must_have_caught_up()).await
+            Box::pin(self.0.must_have_caught_up()).await?;
+            // The member may have been proven wrong while it was catching up.
+            self.0.must_have_right_data()
         } else {
             self.0.log.linearizable().await
         }

@@ -1,4 +1,5 @@
-//! Flags of the whole cluster: alarms of clients, a downgrade, and the name of its backups.
+//! Flags of the whole cluster: alarms of clients, a downgrade, the name of its backups, and whether
+//! it has skipped the revisions of lost writes.
 //!
 //! The log stores a flag as the announcement of a fake member, so that members of earlier versions
 //! keep it and pass it on. The fake member is a learner, which no real announcement is. Its only
@@ -17,6 +18,8 @@ pub(crate) enum ClusterFlag {
     Downgrade { version: String },
     /// The cluster with this id writes this history of backups. It replaces an earlier one.
     Backups { cluster: String, history: String },
+    /// The cluster with this id has skipped the revisions that its predecessor may have used.
+    Jumped { cluster: String },
 }
 
 impl ClusterFlag {
@@ -29,6 +32,9 @@ impl ClusterFlag {
         if let Some(rest) = text.strip_prefix("backups ") {
             let (cluster, history) = rest.split_once(' ')?;
             return Some(Self::Backups { cluster: cluster.into(), history: history.into() });
+        }
+        if let Some(cluster) = text.strip_prefix("jumped ") {
+            return Some(Self::Jumped { cluster: cluster.to_owned() });
         }
         let (alarm, member) = text.strip_prefix("alarm ")?.split_once(' ')?;
         let member = u64::from_str_radix(member, 16).ok()?;
@@ -62,6 +68,7 @@ impl ClusterFlag {
             Self::Alarm { member, alarm } => format!("alarm {} {member:x}", alarm.as_str_name()),
             Self::Downgrade { version } => format!("downgrade {version}"),
             Self::Backups { cluster, history } => format!("backups {cluster} {history}"),
+            Self::Jumped { cluster } => format!("jumped {cluster}"),
         }
     }
 }
@@ -81,6 +88,7 @@ mod tests {
             ),
             (ClusterFlag::Downgrade { version: "3.5.0".to_owned() }, "downgrade 3.5.0"),
             (ClusterFlag::Backups { cluster: "c1".into(), history: "h".into() }, "backups c1 h"),
+            (ClusterFlag::Jumped { cluster: "c1".into() }, "jumped c1"),
         ] {
             let stored = flag.setting();
             assert_eq!(stored.peer_urls, [text]);

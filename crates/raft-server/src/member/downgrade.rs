@@ -18,7 +18,9 @@ impl Member {
     pub(crate) fn downgrade_info(&self) -> DowngradeInfo {
         let target = self.announced.flags().into_iter().find_map(|flag| match flag {
             ClusterFlag::Downgrade { version } => Some(version),
-            ClusterFlag::Alarm { .. } | ClusterFlag::Backups { .. } => None,
+            ClusterFlag::Alarm { .. }
+            | ClusterFlag::Backups { .. }
+            | ClusterFlag::Jumped { .. } => None,
         });
         DowngradeInfo { enabled: target.is_some(), target_version: target.unwrap_or_default() }
     }

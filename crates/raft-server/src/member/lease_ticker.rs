@@ -51,6 +51,7 @@ async fn propose(
     change: LeaseChange,
     caller: Option<&Caller>,
 ) -> Result<LeaseResponse, Status> {
+    member.log.pass_gate().await?;
     let command = Bytes::from(change.encode_for(known(caller)));
     let answer = if let LeaseChange::Renew { .. } = change {
         renew(member, command).await?

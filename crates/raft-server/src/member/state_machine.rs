@@ -9,6 +9,7 @@
 //!   flags, such as a downgrade or an alarm that a client raised, are also stored as announcements.
 //! * Newly issued authentication tokens, which every member stores.
 //! * Changes that `raftctl make-mirror --same-revisions` copies from another cluster.
+//! * The *jump* over the revisions that a restored or recovered cluster has lost.
 //!
 //! A command's first byte identifies its kind. For the store's commands, that byte is their format
 //! version.
@@ -34,6 +35,7 @@ use crate::auth::{TOKEN_COMMAND as TOKEN, Tokens};
 use crate::clock;
 use crate::member::cluster_flag::ClusterFlag;
 use crate::member::mirror::{MIRROR_COMMAND as MIRROR, Mirror};
+use crate::member::new_revisions::rules::{JUMP_COMMAND as JUMP, Jump};
 use crate::member::values::{Paced, ValueSettings, make_room};
 use crate::store::handover::Handover;
 use crate::store::watchers::Watchers;
@@ -161,7 +163,7 @@ pub(crate) fn seed(random: u64) -> Bytes {
 /// Whether a command may use the reserve of a full disk: it makes the store smaller, or an operator
 /// needs it to free space.
 pub(crate) fn uses_reserve(command: &[u8]) -> bool {
-    if let Some(&(ANNOUNCEMENT | TOKEN)) | None = command.first() {
+    if let Some(&(ANNOUNCEMENT | TOKEN | JUMP)) | None = command.first() {
         return true;
     }
     Proposal::decode(command).is_ok_and(|proposal| match proposal.action {
@@ -440,6 +442,16 @@ impl StateMachine for Machine {
                 self.publish(id, command, false);
                 Ok(answer)
             }
+            Some((&JUMP, _)) => {
+                let jump = Jump::decode(command)
+                    .ok_or_else(|| FatalError::new(format!("malformed jump in entry {id}")))?;
+                if jump.apply(&self.store, &self.announced) {
+                    // The revisions are no longer those of a mirror's source.
+                    self.mirror.end();
+                    self.publish(id, command, false);
+                }
+                Ok(Bytes::new())
+            }
             Some(_) | None => self.apply_to_store(id, command, None),
         }
     }
@@ -451,14 +463,14 @@ impl StateMachine for Machine {
         awaited: Awaited,
     ) -> Result<Bytes, FatalError> {
         match command.first() {
-            Some(&(ANNOUNCEMENT | TOKEN | MIRROR)) => self.apply(id, command),
+            Some(&(ANNOUNCEMENT | TOKEN | MIRROR | JUMP)) => self.apply(id, command),
             Some(_) | None => self.apply_to_store(id, command, Some(awaited)),
         }
     }
 
     fn is_quick(&self, command: &[u8]) -> bool {
         match command.first() {
-            Some(&(ANNOUNCEMENT | TOKEN | MIRROR)) | None => false,
+            Some(&(ANNOUNCEMENT | TOKEN | MIRROR | JUMP)) | None => false,
             Some(_) => self.store.is_quick(command),
         }
     }

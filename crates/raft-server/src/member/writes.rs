@@ -52,6 +52,7 @@ impl Member {
             return Err(EtcdError::RequestTooLarge.into());
         }
         self.must_take_writes()?;
+        self.log.pass_gate().await?;
         let mut caller = self.users.checked(caller, command).await?;
         if cost.reads_files && cost.ordered > 0 {
             must_be_affordable(cost)?;

@@ -34,7 +34,7 @@ pub(crate) async fn compact_periodically(raft: Raft, store: SharedStore, retenti
         let oldest = match retention {
             Retention::All => return,
             Retention::Time(time) => samples.newest_before(now, newest, time),
-            Retention::Revisions(count) => Some(newest - count),
+            Retention::Revisions(count) => Some(store.revision_before(count)),
         };
         let is_leader = raft.metrics().status().role == RoleName::Leader;
         let Some(oldest) = oldest.filter(|oldest| is_leader && *oldest > compacted.max(1)) else {

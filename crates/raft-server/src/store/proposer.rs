@@ -8,6 +8,7 @@ use raft_api::tonic::Status;
 use raft_kv::{Response, decode_answer};
 use raft_runtime::{Consistency, Outcome, Raft, ReadError, WriteError};
 
+use crate::store::gate::Gate;
 use crate::store::isolation::Isolation;
 use crate::store::protobuf;
 use crate::telemetry::metrics::Metrics;
@@ -19,6 +20,7 @@ pub struct Proposer {
     pub(crate) raft: Raft,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) isolation: Arc<Isolation>,
+    pub(crate) gate: Arc<Gate>,
 }
 
 /// An alias for [`Proposer`], kept for compatibility with version 0.1.
@@ -34,6 +36,7 @@ impl Proposer {
     /// error, the command may or may not have been applied.
     pub async fn propose(&self, command: impl Into<Bytes>) -> Result<Response, Status> {
         self.must_not_be_isolated()?;
+        self.pass_gate().await?;
         let answer = self.raft.try_propose(command).await.map_err(|error| write_refused(&error))?;
         decode(&answer)
     }
@@ -42,7 +45,7 @@ impl Proposer {
     pub async fn linearizable(&self) -> Result<(), Status> {
         self.must_not_be_isolated().inspect_err(|_| self.metrics.read_indexes_failed.inc())?;
         match self.raft.barrier(Consistency::Linearizable).await {
-            Ok(_) => Ok(()),
+            Ok(_) => self.gate.pass().await,
             Err(error) => {
                 let is_late = matches!(error, ReadError::TimedOut { .. });
                 let metrics = &self.metrics;
@@ -51,6 +54,15 @@ impl Proposer {
                 Err(read_refused(&error))
             }
         }
+    }
+
+    /// Waits until clients may write. After an error, nothing has been proposed.
+    pub(crate) async fn pass_gate(&self) -> Result<(), Status> {
+        if self.gate.is_open() {
+            return Ok(());
+        }
+        let has_leader = Box::pin(self.raft.barrier(Consistency::Linearizable)).await.is_ok();
+        if has_leader { self.gate.pass().await } else { Err(EtcdError::NoLeader.into()) }
     }
 
     /// Whether this member has stopped waiting for a quorum. See [`Isolation`].

@@ -120,8 +120,9 @@ impl Watchers {
             Ok(News::Events(batch)) => progress.queue_events(batch, &mut reached),
             Ok(News::Large(view)) => progress.queue_large(view, from, &mut reached),
             Err(_) => {
-                // The events were compacted, for example in a snapshot from the leader. Each watch
-                // falls behind, and finds out from the history whether it has lost events.
+                // The events were compacted, for example in a snapshot from the leader, or the
+                // store has skipped revisions. Each watch falls behind, and finds out from the
+                // history whether it can go on.
                 progress.watches.for_each(|watch| watch.queue.leave_out(from));
                 self.store.revision()
             }

@@ -48,8 +48,7 @@ fn until(history: &History, revision: i64) -> History {
 
 /// A backup is saved through a follower while all members take writes. Restored as a cluster with
 /// the same flags, it has every write that was acknowledged before the backup started, a prefix of
-/// those during it, and none after; the revision continues; all of that survives a kill of all
-/// members.
+/// those during it, and none after; all of that survives a kill of all members.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_cluster_serves_a_prefix_with_all_that_was_acknowledged() {
     let mut cluster = Cluster::with_members(3).await;
@@ -86,13 +85,14 @@ async fn a_restored_cluster_serves_a_prefix_with_all_that_was_acknowledged() {
     for member in 0..3 {
         cluster.ready(member).await;
     }
+    let newest = during.revision_max();
     let (before, during) = (until(&before, revision), until(&during, revision));
     assert_eq!(before.check(&cluster.client(0)).await.refused, 0, "all that was before is there");
     for member in 0..3 {
         during.check(&cluster.client(member)).await;
     }
     let client = cluster.client(follower);
-    assert_eq!(client.write("after", "1").await.unwrap(), revision + 1);
+    assert!(client.write("after", "1").await.unwrap() > newest, "no revision is reused");
 
     cluster.kill_all().await;
     for member in 0..3 {

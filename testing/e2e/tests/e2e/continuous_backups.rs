@@ -245,7 +245,7 @@ async fn after_all_disks_are_lost_the_members_wait_for_a_restore_that_lacks_few_
     }
     let anonymous = cluster.client(0);
     let root = eventually("root logs in", || anonymous.as_user("root", "top")).await;
-    let revision = root.read_all("k", false).await.unwrap().header.unwrap().revision;
+    let revision = old[0]["toRevision"].as_i64().unwrap();
     let first_lost = written.iter().find(|(_, written)| *written > revision);
     let missing = first_lost.map(|(at, _)| lost_at - *at).unwrap_or_default();
     eprintln!("the writes of the last {missing:.1?} are missing");

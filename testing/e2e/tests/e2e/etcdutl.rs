@@ -108,7 +108,7 @@ async fn members_that_convert_separately_form_one_cluster() {
     cluster.launch(0);
     cluster.restart(1).await;
     let revision = cluster.client(1).write("later", "1").await.unwrap();
-    assert_eq!(revision, 3, "the revisions continue those of the snapshot");
+    assert!(revision > 1000, "the revisions of lost writes are skipped");
     cluster.restart(2).await;
     cluster.kill_all().await;
     (0..3).for_each(|member| cluster.launch(member));

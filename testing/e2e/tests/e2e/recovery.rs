@@ -52,7 +52,7 @@ pub(crate) async fn recover_member(
 
 /// Two of three are killed under load and their disks are gone. The third is recovered: every write
 /// that was acknowledged before the load ended exists, also those in its snapshot, and the revision
-/// continues. One of the lost members comes back with its disk: it is refused, and both logs show
+/// jumps. One of the lost members comes back with its disk: it is refused, and both logs show
 /// it. With empty directories both become members again, and all data survives a kill of all
 /// members, and a second loss.
 #[tokio::test(flavor = "multi_thread")]
@@ -82,7 +82,7 @@ async fn a_survivor_is_recovered_alone_and_grows_to_three() {
     cluster.restart(0).await;
     let client = cluster.client(0);
     history.check(&client).await;
-    assert_eq!(client.write("after", "1").await.unwrap(), last + 1);
+    assert!(client.write("after", "1").await.unwrap() > last + 1000);
     let shown = client.show(own::ShowRequest {}).await.unwrap();
     assert_eq!(shown.members.len(), 1, "{shown:?}");
 

@@ -211,8 +211,14 @@ fn write_keys(
     is_blank: bool,
 ) -> io::Result<()> {
     let (mut last, mut key, mut value, mut zeros) = (0, Vec::new(), Vec::new(), Vec::new());
+    // An empty record keeps a revision that has no change, as after etcd's --bump-revision.
+    let empty = |main| RecordKey { main, sub: 0, is_deletion: false }.encode();
+    let mut skips = export.skips().peekable();
     let mut put = |sub, mut event: Event, bytes: &[u8]| {
         last = event.kv.mod_revision;
+        while let Some(skip) = skips.next_if(|skip| *skip < last) {
+            writer.put(empty(skip), Vec::new())?;
+        }
         let is_deletion = event.kind == EventKind::Delete;
         if is_deletion {
             // etcd stores only the key of a deletion.
@@ -235,11 +241,13 @@ fn write_keys(
             put(sub, event, bytes.map_err(io::Error::other)?)
         })?;
     }
+    for skip in skips {
+        writer.put(empty(skip), Vec::new())?;
+        last = skip;
+    }
     let revision = export.revision();
     if last < revision && revision > 1 {
-        // An empty record keeps a revision that has no change, as after --bump-revision.
-        let record = RecordKey { main: revision, sub: 0, is_deletion: false };
-        writer.put(record.encode(), Vec::new())?;
+        writer.put(empty(revision), Vec::new())?;
     }
     Ok(())
 }

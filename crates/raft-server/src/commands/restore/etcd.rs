@@ -165,7 +165,10 @@ fn take_over<R: Read + Seek>(
         revision = record.main;
         let put = ImportedPut { value: &value, create_revision, version, lease };
         let put = (!record.is_deletion).then_some(put);
-        // A record without a key only says that there is such a revision.
+        // A record without a key ends the revisions that a restore has skipped.
+        if key.is_empty() {
+            import.skip_to(record.main);
+        }
         let is_next = key.is_empty()
             || import.change(&key, record.main, put).map_err(|what| {
                 invalid(bucket::KEY, format!("key \"{}\": {what}", key.escape_ascii()))

@@ -47,9 +47,10 @@ pub(crate) async fn run(old: &Path, new: &Path) -> Result<(), Status> {
     });
     for revision in random.take(POINTS).chain([newest]) {
         let restored = restore(new, &url, revision).await;
-        let (found, at) = state(&restored.client(0), 0).await;
-        let is_equal = (found, at) == (state(&cluster.client(1), revision).await.0, revision);
-        assert!(is_equal, "revision {revision} restores to another state, of revision {at}");
+        let (found, expected) = (restored.client(0), state(&cluster.client(1), revision).await);
+        let is_equal =
+            state(&found, revision).await == expected && state(&found, 0).await.0 == expected.0;
+        assert!(is_equal, "revision {revision} restores to another state");
     }
     println!("{POINTS} random revisions in {phases:?} and the newest restore exactly");
     Ok(())
@@ -66,14 +67,14 @@ async fn restore(program: &Path, url: &str, revision: i64) -> Cluster {
     cluster
 }
 
-/// The keys at a revision with the hash of their older values, and the revision of the member.
-async fn state(client: &Client, revision: i64) -> ((Vec<KeyValue>, u32), i64) {
+/// The keys at a revision with the hash of their older values.
+async fn state(client: &Client, revision: i64) -> (Vec<KeyValue>, u32) {
     let (key, range_end) = ("\0".into(), "\0".into());
     let all = pb::RangeRequest { key, range_end, revision, ..pb::RangeRequest::default() };
     eventually("the member answers", || async {
         let keys = client.range(all.clone()).await?;
         let hash = client.hash_kv(pb::HashKvRequest { revision }).await?.hash;
-        Ok::<_, Status>(((keys.kvs, hash), keys.header.unwrap_or_default().revision))
+        Ok::<_, Status>((keys.kvs, hash))
     })
     .await
 }

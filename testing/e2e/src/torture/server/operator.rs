@@ -123,8 +123,12 @@ async fn restore_from(
         eventually("the restored member answers", read).await
     };
     // Leases may have expired since the restore, so the keys are read as of the last put.
-    let (newest, Response::Range(Found(keys, _))) = read(0).await else { return };
-    assert!(newest >= revision_min, "a backup after revision {revision_min} has only {newest}");
+    let (_, Response::Range(Found(keys, _))) = read(0).await else { return };
+    let printed = String::from_utf8(restored.map(|it| it.stdout).unwrap_or_default());
+    let printed = printed.unwrap_or_default();
+    let mut words = printed.split([' ', ',']).skip_while(|word| *word != "revision");
+    let newest = words.nth(1).and_then(|word| word.parse::<i64>().ok());
+    assert!(newest >= Some(revision_min), "a backup after revision {revision_min}: {printed}");
     assert!(root.anonymous.read("k/0").await.is_err(), "the restored member asks for no user");
     let revision = keys.iter().map(|key| key.modified).max().unwrap_or(1);
     let (request, end) =

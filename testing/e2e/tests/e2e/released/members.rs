@@ -44,7 +44,10 @@ async fn opens_whole(version: &str) {
     for member in 0..cluster.len() {
         cluster.ready(member).await;
         let client = cluster.client(member);
-        assert_equal(&log_in(&client, "root", "secret").await, dir.path()).await;
+        let root = log_in(&client, "root", "secret").await;
+        let expected: Value = read_json(dir.path().join("expect.json"));
+        assert_eq!(revision(&root).await, expected["header"]["revision"]);
+        assert_equal(&root, dir.path()).await;
         let alice = log_in(&client, "alice", "wonder").await;
         assert!(eventually("alice reads her key", || alice.read("key/0")).await.is_some());
         assert_eq!(alice.read("empty").await.unwrap_err().code(), Code::PermissionDenied);
@@ -61,7 +64,6 @@ async fn opens_whole(version: &str) {
 /// Compares the newest keys, an older value, and the lease with the responses recorded in `dir`.
 async fn assert_equal(client: &Client, dir: &Path) {
     let expected: Value = read_json(dir.join("expect.json"));
-    assert_eq!(revision(client).await, expected["header"]["revision"]);
     assert_eq!(as_json(&read(client, all_at(0)).await), expected["kvs"]);
 
     let expected: Value = read_json(dir.join("expect-old.json"));

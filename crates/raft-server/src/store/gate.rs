@@ -1,0 +1,62 @@
+//! Holds clients back until the store's revisions are safe to use.
+//!
+//! A restored or recovered cluster first has to skip the revisions of the writes that it lost
+//! (`member/new_revisions.rs`). Any other member opens the gate as soon as it starts.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raft_api::tonic::Status;
+use tokio::sync::SetOnce;
+use tokio::time::timeout;
+
+/// Closed at first, and then open for as long as the member runs.
+#[derive(Debug, Default)]
+pub(crate) struct Gate {
+    open: SetOnce<()>,
+    /// Why the gate stays closed until an operator acts.
+    obstacle: Mutex<Option<String>>,
+}
+
+impl Gate {
+    pub(crate) fn open(&self) {
+        _ = self.open.set(());
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.initialized()
+    }
+
+    pub(crate) async fn opened(&self) {
+        self.open.wait().await;
+    }
+
+    /// Sets or clears the obstacle, and returns whether it has changed.
+    pub(crate) fn set_obstacle(&self, obstacle: Option<&str>) -> bool {
+        let mut own = self.obstacle.lock();
+        std::mem::replace(&mut *own, obstacle.map(str::to_owned)).as_deref() != obstacle
+    }
+
+    /// Waits a short time for the gate to open. Call this once the member has reached a leader.
+    ///
+    /// # Errors
+    ///
+    /// `Unavailable` with the reason.
+    pub(crate) async fn pass(&self) -> Result<(), Status> {
+        if self.is_open() { Ok(()) } else { Box::pin(self.wait()).await }
+    }
+
+    async fn wait(&self) -> Result<(), Status> {
+        let patience = if self.obstacle.lock().is_some() { Duration::ZERO } else { WAIT_MAX };
+        timeout(patience, self.opened()).await.map_err(|_| {
+            let obstacle = self.obstacle.lock().clone();
+            let why = obstacle.as_deref().unwrap_or(STARTING);
+            Status::unavailable(format!("etcdserver: {why}"))
+        })
+    }
+}
+
+const STARTING: &str = "server is starting and has not caught up with its cluster yet";
+
+/// Longer than the wait for a silent member with the default timeouts.
+const WAIT_MAX: Duration = Duration::from_secs(5);
