@@ -89,11 +89,12 @@ spec:
             - --name=$(POD)
             - --data-dir=/var/lib/raftd/member
             - --listen-client-urls=http://0.0.0.0:2379
-            - --advertise-client-urls=http://$(POD).raftd:2379
+            - --advertise-client-urls=http://$(POD).raftd.$(NAMESPACE).svc:2379
             - --listen-peer-urls=http://0.0.0.0:2380
-            - --initial-advertise-peer-urls=http://$(POD).raftd:2380
-            - --initial-cluster=raftd-0=http://raftd-0.raftd:2380,raftd-1=http://raftd-1.raftd:2380,raftd-2=http://raftd-2.raftd:2380
-            - --initial-cluster-token=raftd
+            - --initial-advertise-peer-urls=http://$(POD).raftd.$(NAMESPACE).svc:2380
+            - --initial-cluster=raftd-0=http://raftd-0.raftd.$(NAMESPACE).svc:2380,raftd-1=http://raftd-1.raftd.$(NAMESPACE).svc:2380,raftd-2=http://raftd-2.raftd.$(NAMESPACE).svc:2380
+            # The namespace keeps this cluster apart from others that use the same manifest.
+            - --initial-cluster-token=raftd-$(NAMESPACE)
             # Automatically add new pods, and readmit pods that have lost their volumes.
             - --initial-cluster-state=auto
             # Any pods beyond five become spares, which replicate the data but don't vote.
@@ -108,6 +109,8 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}

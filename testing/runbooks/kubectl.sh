@@ -15,11 +15,12 @@ ready() {
 }
 
 scale() {
-    local before i command
+    local before i variables command
     before=$(cat .replicas 2> /dev/null || echo 0)
     for ((i = $1; i < before; i++)); do on $i systemctl stop pod; done
     for ((i = before; i < $1; i++)); do
-        command="raftd $(sed -n "s/\$(POD)/raftd-$i/g; s/^ *- --/--/p" statefulset.yaml)"
+        variables="s/\$(POD)/raftd-$i/g; s/\$(NAMESPACE)/default/g"
+        command="raftd $(sed -n "$variables; s/^ *- --/--/p" statefulset.yaml)"
         if [ -e .maintenance ]; then command='sleep infinity'; fi
         on $i install -d -o root -g "$(field fsGroup)" -m 2775 /var/lib/raftd
         on $i systemd-run --quiet --collect --unit pod --property Restart=always \

@@ -50,6 +50,8 @@ pub struct Membership {
     pub(crate) restates: Option<EntryId>,
     /// Differs from the default only in the note of a replica (`identity/note.rs`).
     pub(crate) standing: Standing,
+    /// Also differs from the default only in a note.
+    pub(crate) findings: crate::identity::Findings,
 }
 
 /// What a replica has found out about its own disk.

@@ -453,6 +453,9 @@ pub enum RefusalReason {
     ForeignIncarnation,
     /// The message was addressed to a different node.
     WrongAddressee,
+    /// The peer was reached away from its recorded address, and its disk is from before the move
+    /// to that address. Tell the transport to go back to the recorded address.
+    OldCopy,
 }
 
 /// A violation of the protocol by another node.

@@ -60,6 +60,34 @@ pub(crate) struct Hello {
     pub(crate) address: String,
     /// The version of its application; 0 if it announces none.
     pub(crate) application_version: u32,
+    pub(crate) installation: Installation,
+}
+
+/// The fingerprints of the settings that tell one installation from another. Zero stands for a
+/// setting that the node lacks. See `tcp/installation.rs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Installation(pub(crate) [u64; 2]);
+
+impl Installation {
+    pub(crate) const UNKNOWN: Self = Self([0; 2]);
+
+    /// Whether both have one of the settings, but with different values.
+    pub(crate) fn differs_from(self, other: Self) -> bool {
+        self.0.into_iter().zip(other.0).any(|(one, other)| one != other && one != 0 && other != 0)
+    }
+
+    fn encode(self, out: &mut BytesMut) {
+        if self != Self::UNKNOWN {
+            self.0.into_iter().for_each(|fingerprint| put_varint(out, fingerprint));
+        }
+    }
+
+    fn decode(reader: &mut Reader) -> Result<Self, CodecError> {
+        if reader.remaining() == 0 {
+            return Ok(Self::UNKNOWN);
+        }
+        Ok(Self([reader.varint("installation")?, reader.varint("installation")?]))
+    }
 }
 
 const APPLICATION_VERSION: &str = "version of the application";
@@ -103,6 +131,7 @@ pub(crate) struct Welcome {
     pub(crate) version: u8,
     /// The identity of the accepting node.
     pub(crate) identity: Identity,
+    pub(crate) installation: Installation,
 }
 
 impl Hello {
@@ -115,6 +144,7 @@ impl Hello {
         out.put_u8(self.purpose.to_byte());
         put_text(&self.address, out);
         put_varint(out, self.application_version.into());
+        self.installation.encode(out);
     }
 
     /// Decodes the body of the frame. Additional bytes are ignored: they belong to later versions.
@@ -127,13 +157,12 @@ impl Hello {
         let purpose = Purpose::from_byte(byte);
         let purpose = purpose.ok_or_else(|| CodecError::Invalid("purpose", u64::from(byte)))?;
         let address = take_text(&mut reader, "address")?;
-        // Releases up to 0.1.0 end here.
-        let application =
-            if reader.remaining() == 0 { 0 } else { reader.varint(APPLICATION_VERSION)? };
+        let application = reader.varint(APPLICATION_VERSION)?;
         let application_version = u32::try_from(application)
             .map_err(|_| CodecError::Invalid(APPLICATION_VERSION, application))?;
         let versions = VersionRange { min, max };
-        Ok(Self { versions, identity, to, purpose, address, application_version })
+        let installation = Installation::decode(&mut reader)?;
+        Ok(Self { versions, identity, to, purpose, address, application_version, installation })
     }
 }
 
@@ -142,13 +171,15 @@ impl Welcome {
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.put_u8(self.version);
         put_identity(self.identity, out);
+        self.installation.encode(out);
     }
 
     /// Decodes the body of the frame. Additional bytes are ignored: they belong to later versions.
     pub(crate) fn decode(body: Bytes) -> Result<Self, CodecError> {
         let mut reader = Reader::new(body);
         let version = reader.byte("version")?;
-        Ok(Self { version, identity: take_identity(&mut reader)? })
+        let identity = take_identity(&mut reader)?;
+        Ok(Self { version, identity, installation: Installation::decode(&mut reader)? })
     }
 }
 
@@ -364,7 +395,8 @@ mod tests {
         let address = "host:7000".to_owned();
         let purpose = Purpose::Messages(Class::Bulk);
         let versions = VersionRange::SPOKEN;
-        Hello { versions, identity, to, purpose, address, application_version: 300 }
+        let installation = Installation::UNKNOWN;
+        Hello { versions, identity, to, purpose, address, application_version: 300, installation }
     }
 
     fn bytes(encode: impl FnOnce(&mut BytesMut)) -> Bytes {
@@ -381,18 +413,17 @@ mod tests {
         assert_eq!(Hello::decode(whole.clone()), Ok(hello()));
         let fetching = Hello { purpose: Purpose::Chunks, ..hello() };
         assert_eq!(Hello::decode(bytes(|out| fetching.encode(out))), Ok(fetching));
+        let installation = Installation([u64::MAX, 0]);
+        let newest = Hello { installation, ..hello() };
         let longer = bytes(|out| {
-            hello().encode(out);
+            newest.encode(out);
             out.put_slice(b"later");
         });
-        assert_eq!(Hello::decode(longer), Ok(hello()));
-        let released = whole.len() - 2;
-        for len in (0..whole.len()).filter(|len| *len != released) {
+        assert_eq!(Hello::decode(longer), Ok(newest));
+        for len in 0..whole.len() {
             assert!(Hello::decode(whole.slice(..len)).is_err(), "{len} bytes");
         }
-        let unversioned = Hello { application_version: 0, ..hello() };
-        assert_eq!(Hello::decode(whole.slice(..released)), Ok(unversioned), "as of release 0.1.0");
-        let welcome = Welcome { version: 1, identity: identity(2) };
+        let welcome = Welcome { version: 1, identity: identity(2), installation };
         assert_eq!(Welcome::decode(bytes(|out| welcome.encode(out))), Ok(welcome));
         let refusal = Refusal { code: RefusalCode::Other(77), sentence: "é".repeat(400) };
         let shown = Refusal::decode(bytes(|out| refusal.encode(out))).unwrap();

@@ -24,7 +24,9 @@ use tokio::runtime::Handle;
 use self::fetch::{LoopbackFetch, StoreSlot};
 use self::threads::Threads;
 use crate::fetch::OpenSink;
-use crate::hello::{Hello, Purpose, Refusal, UnknownPeerPolicy, VersionRange, check_hello};
+use crate::hello::{
+    Hello, Installation, Purpose, Refusal, UnknownPeerPolicy, VersionRange, check_hello,
+};
 use crate::lock::Mutex;
 use crate::request::HandlerSlot;
 use crate::stats::{PeerStats, RefusalCount, SnapshotStats};
@@ -193,6 +195,7 @@ impl Hub {
             purpose: Purpose::Messages(Class::Control),
             address: String::new(),
             application_version: dialer.application_version,
+            installation: Installation::UNKNOWN,
         };
         match check_hello(
             &hello,

@@ -26,6 +26,7 @@ mod fetch_window;
 pub mod fuzz;
 mod guest;
 mod handshake;
+mod installation;
 mod invitation;
 pub mod link;
 mod listeners;
@@ -81,7 +82,7 @@ use self::security::TransportSecurity;
 use self::snapshot_server::SnapshotServer;
 use self::warn_limiter::WarnLimiter;
 use crate::fetch::OpenSink;
-use crate::hello::{Hello, Refusal, RefusalCode, check_hello};
+use crate::hello::{Hello, Installation, Refusal, RefusalCode, check_hello};
 use crate::lock::{Mutex, RwLock};
 use crate::request::HandlerSlot;
 use crate::stats::{Faults, RefusalCount, SnapshotStats};
@@ -229,6 +230,7 @@ pub struct TcpTransport {
     listen: Vec<String>,
     others: OtherAddresses,
     hooks: CallerHooks,
+    installation: Installation,
     guest_handler: Arc<HandlerSlot>,
     /// The settings made before the start; `None` after the start or a stop.
     early: Mutex<Option<BeforeStart>>,
@@ -255,8 +257,8 @@ impl TcpTransport {
     pub fn new(config: TcpConfig) -> Self {
         let early = Mutex::new(Some(BeforeStart::default()));
         let others = OtherAddresses::default();
-        let (listen, hooks, guest_handler) = Default::default();
-        Self { config, listen, others, hooks, guest_handler, early, running: OnceLock::new() }
+        let (listen, hooks, installation, guest_handler, running) = Default::default();
+        Self { config, listen, others, hooks, installation, guest_handler, early, running }
     }
 
     /// Listens on these addresses (`host:port`) in addition to [`TcpConfig::listen`]. Use this on a
@@ -271,6 +273,9 @@ impl TcpTransport {
     /// Sets a function that returns additional addresses for a node. While a node is unreachable,
     /// the transport cycles through the node's address in the peer list and the addresses that the
     /// function returns. The function must not block.
+    ///
+    /// If the result includes the address in the peer list, all of its addresses count as those of
+    /// one machine. Otherwise, they're places that the node may have moved to.
     #[must_use]
     pub fn with_node_addresses(
         mut self,
@@ -364,8 +369,9 @@ impl Transport for TcpTransport {
         let address = listeners.addresses().next().expect("a port is open");
         let local = LocalNode::new(me, inbox, self.config.clone(), address, runtime);
         let (others, guest_handler) = (self.others.clone(), Arc::clone(&self.guest_handler));
-        let hooks = self.hooks.clone();
-        let local = Arc::new(LocalNode { guest_handler, security, others, hooks, ..local });
+        let (hooks, installation) = (self.hooks.clone(), self.installation);
+        let local =
+            Arc::new(LocalNode { guest_handler, security, others, hooks, installation, ..local });
         // The peer list is set before the first connection is accepted, because it decides which
         // incarnations are admitted.
         self.run(early.take(), Arc::clone(&local));
@@ -386,6 +392,19 @@ impl Transport for TcpTransport {
             before.peer_list = peer_list;
         } else if let Some(local) = self.running() {
             local.set_peer_list(peer_list);
+        }
+    }
+
+    fn reached_address(&self, node: NodeId) -> Option<String> {
+        let local = self.running()?;
+        let aliases = local.addresses_of(node);
+        local.peers.read().get(&node)?.reached_address(&aliases)
+    }
+
+    fn abandon_address(&self, node: NodeId) {
+        if let Some(peer) = self.running().and_then(|local| local.peers.read().get(&node).cloned())
+        {
+            peer.abandon_found_address();
         }
     }
 
@@ -567,6 +586,7 @@ struct LocalNode {
     client: Option<Client>,
     others: OtherAddresses,
     hooks: CallerHooks,
+    installation: Installation,
     acquaintances: Acquaintances,
 }
 
@@ -618,6 +638,7 @@ impl LocalNode {
             client: None,
             others: OtherAddresses::default(),
             hooks: CallerHooks::default(),
+            installation: Installation::UNKNOWN,
             acquaintances: Acquaintances::default(),
         }
     }

@@ -60,6 +60,22 @@ pub trait Transport: Send + Sync + 'static {
     /// that were removed. An entry for this node itself is ignored.
     fn set_roster(&self, peer_list: PeerList);
 
+    /// Returns the address of the latest connection that this transport has opened to `node`.
+    ///
+    /// Implement this if your transport also looks for nodes at other addresses than those in the
+    /// peer list. A member that has moved may have left a copy of its disk there, so the node
+    /// checks what it finds. The default implementation returns `None`.
+    fn reached_address(&self, node: NodeId) -> Option<String> {
+        let _ = node;
+        None
+    }
+
+    /// Tells the transport that the [reached address](Self::reached_address) leads to an old copy
+    /// of `node`, so that it goes back to the address in the peer list.
+    fn abandon_address(&self, node: NodeId) {
+        let _ = node;
+    }
+
     /// Sets the source of what the node knows about callers that aren't in the peer list. This is
     /// called once, before [`start`](Self::start).
     #[doc(hidden)]
@@ -200,9 +216,12 @@ pub trait Directory: Send + Sync {
     /// Whether no membership has recorded this node's disk, so that it can't know its cluster.
     fn is_newcomer(&self) -> bool;
 
-    /// Reports a refused caller that takes this node for its peer, and may be a member that was
-    /// added later. The operator can admit it by listing its name in `setting`.
-    fn handle_unknown_caller(&self, node: NodeId, address: &str, setting: &str);
+    /// Reports a refused caller that could be a node, with the address that it advertises. A node
+    /// that's starting learns from such calls that its group may exist without it.
+    fn handle_refused_caller(&self, caller: Identity, address: &str, refusal: &crate::Refusal);
+
+    /// Reports an incoming connection whose TLS settings don't fit this node's.
+    fn handle_failed_handshake(&self, failure: raft_core::start::FailedHandshake);
 }
 
 /// The nodes that a transport connects to, with their addresses.

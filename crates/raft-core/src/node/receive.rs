@@ -16,6 +16,9 @@ use crate::{
 impl RaftNode {
     /// Applies the rules for all roles in order, then dispatches the message to the role.
     pub(super) fn receive(&mut self, message: Message) {
+        if self.may_be_from_old_copy(&message) {
+            return;
+        }
         let me = self.state.server.me.node;
         if message.to == me && message.from.node != me && self.exchange_reports(&message) {
             self.state.server.unreachable.remove(&message.from.node);

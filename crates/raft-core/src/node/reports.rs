@@ -58,9 +58,7 @@ impl RaftNode {
                         Ok(report) => self.on_report(from, message.epoch, nonce, &report),
                         Err(_) => self.out.dropped("malformed report"),
                     },
-                    Found::Absent | Found::Compacted(_) => {
-                        self.state.server.on_no_report(from, message.term, nonce);
-                    }
+                    Found::Absent | Found::Compacted(_) => self.out.dropped("malformed report"),
                 }
                 self.review_admission();
             }

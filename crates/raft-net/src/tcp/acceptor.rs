@@ -81,6 +81,14 @@ async fn handshake(
     let accepted = accept_hello(&local, &mut stream, from, certificate.as_ref()).await;
     let Some((hello, version, peer)) = accepted else { return };
     connected(&local, &hello, &peer);
+    // The caller has our response by now, so two nodes can check each other at the same time.
+    if !local.is_of_our_installation(&hello, &peer).await {
+        let (me, node) = (local.me.peer.node, peer.node);
+        return local.warnings.warn(format_args!(
+            "{me} ignores a caller at {from} that claims to be {node}: it has another cluster \
+             token or join secret, and doesn't respond at the address of {node}"
+        ));
+    }
 
     let sender = hello.identity.peer;
     let class = match hello.purpose {
@@ -152,12 +160,19 @@ pub(super) async fn accept_hello(
         Ok(admitted) => admitted,
         Err(refusal) => {
             record_refusal(local, &hello, from, &refusal);
+            let could_be_node = ![PROBE_NODE, super::GUEST_NODE]
+                .contains(&hello.identity.peer.node)
+                && certificate.is_none_or(|shown| shown.could_be_node);
+            if let Some(directory) = local.hooks.directory.get().filter(|_| could_be_node) {
+                directory.handle_refused_caller(hello.identity, &hello.address, &refusal);
+            }
             // A failure to send the refusal is ignored.
-            drop(answer_hello(stream, local.me, Err(&refusal), limit).await);
+            drop(answer_hello(stream, local.me, local.installation, Err(&refusal), limit).await);
             return None;
         }
     };
-    if let Err(error) = answer_hello(stream, local.me, Ok(version), limit).await {
+    if let Err(error) = answer_hello(stream, local.me, local.installation, Ok(version), limit).await
+    {
         handshake_failed(local, from, &error);
         return None;
     }
@@ -172,8 +187,8 @@ pub(super) fn connected(local: &LocalNode, hello: &Hello, peer: &Peer) {
 }
 
 fn handshake_failed(local: &LocalNode, from: impl fmt::Display, error: &HandshakeError) {
-    if let Some(note) = local.others.on_caller.as_ref().filter(|_| error.is_tls_mismatch()) {
-        note(None);
+    if let Some((directory, failure)) = local.hooks.directory.get().zip(error.tls_mismatch()) {
+        directory.handle_failed_handshake(failure);
     }
     if let Some(fault) = error.fault() {
         local.acceptor_stats.lock().faults.add(fault);
@@ -202,9 +217,6 @@ fn record_refusal(local: &LocalNode, hello: &Hello, from: impl fmt::Display, ref
         // A probe is not an error, and would use up the rate limit of warnings.
         debug!("{me}: answered a probe from {from}");
         return;
-    }
-    if let Some(note) = local.others.on_caller.as_ref().filter(|_| !hello.address.is_empty()) {
-        note(Some(hello.address.clone()));
     }
     local.warnings.warn(format_args!("{me} refused {dialer} at {from}: {refusal}"));
 }

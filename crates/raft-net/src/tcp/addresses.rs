@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raft_core::NodeId;
 
-use super::{LocalNode, TcpTransport};
+use super::LocalNode;
 
 /// The addresses that the application provides besides those in the peer list.
 #[derive(Clone, Default)]
@@ -14,23 +14,6 @@ pub(super) struct OtherAddresses {
     pub(super) fallbacks: Vec<String>,
     /// Addresses that belong to one node.
     pub(super) of_node: Option<Arc<dyn Fn(NodeId) -> Vec<String> + Send + Sync>>,
-    /// Gets the address of each node that calls for another cluster or another node.
-    pub(super) on_caller: Option<Arc<dyn Fn(Option<String>) + Send + Sync>>,
-}
-
-impl TcpTransport {
-    /// Passes on the advertised address of each node that calls for another cluster or another
-    /// node, and `None` if its TLS does not fit. An empty node learns from such calls that a
-    /// cluster exists.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_refused_callers(
-        mut self,
-        note: impl Fn(Option<String>) + Send + Sync + 'static,
-    ) -> Self {
-        self.others.on_caller = Some(Arc::new(note));
-        self
-    }
 }
 
 impl fmt::Debug for OtherAddresses {

@@ -181,10 +181,6 @@ impl LocalNode {
         if is_identified || self.is_vouched_for(node, certificate).await {
             return Ok(());
         }
-        let may_be_later_member = recorded.is_empty() && certificate.could_be_node;
-        if let Some(directory) = self.hooks.directory.get().filter(|_| may_be_later_member) {
-            directory.handle_unknown_caller(node, &hello.address, self.allowed_names_setting());
-        }
         Err(self.refusal(node, certificate, &recorded))
     }
 

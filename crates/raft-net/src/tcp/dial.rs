@@ -43,7 +43,8 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
         };
         let fallback = backoff.fallback(&local.fallbacks());
         let own = backoff.own_address(&current, local.addresses_of(peer.node));
-        let address = fallback.as_ref().unwrap_or(&own);
+        let other = fallback.as_ref().unwrap_or(&own);
+        let address = if peer.has_abandoned(other) { &current } else { other };
         // During the first attempt messages are queued: they will probably be delivered in time.
         if backoff.attempt == 0 {
             peer.open();
@@ -60,7 +61,7 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
             }
             Some(Ok(pair)) => {
                 backoff.reset();
-                if fallback.is_some() {
+                if fallback.as_ref() == Some(address) {
                     warn_moved(&peer, address);
                 }
                 if *address != current {
@@ -70,6 +71,7 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
                         continue;
                     }
                 }
+                peer.note_reached(address);
                 peer.open();
                 let why = carry(&local, &peer, pair, &mut dial_address).await;
                 connection_lost(&local, &peer, &why);
@@ -83,21 +85,32 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
             // The additional address belongs to another node, or to none.
             Some(Err(_)) if fallback.is_some() => drop_queued(&local, &peer),
             Some(Err(error)) => {
-                drop_queued(&local, &peer);
-                peer.forget_found_address(address);
-                if let DialError::Refused(refusal) = &error {
-                    backoff.use_max_delay();
-                    refused(&local, &peer, refusal);
-                }
-                if matches!(&error, DialError::Handshake(error) if error.is_silence()) {
-                    peer.toggle_packet_size();
-                }
-                report_failure(&local, &peer, address, error);
+                attempt_failed(&local, &peer, &mut backoff, address, error);
                 forget_outdated_failures(&local, &peer, &current);
             }
         }
         backoff.wait(&peer, &mut dial_address).await;
     }
+}
+
+/// Handles a failed attempt to connect at one of the node's own addresses.
+fn attempt_failed(
+    local: &LocalNode,
+    peer: &Peer,
+    backoff: &mut Backoff,
+    address: &str,
+    error: DialError,
+) {
+    drop_queued(local, peer);
+    peer.forget_found_address(address);
+    if let DialError::Refused(refusal) = &error {
+        backoff.use_max_delay();
+        refused(local, peer, refusal);
+    }
+    if matches!(&error, DialError::Handshake(error) if error.is_silence()) {
+        peer.toggle_packet_size();
+    }
+    report_failure(local, peer, address, error);
 }
 
 /// The reason why a node could not be connected.
@@ -156,6 +169,7 @@ pub(super) async fn connect_for(
         purpose,
         address: local.announced().await,
         application_version: local.application_version.load(Ordering::Relaxed),
+        installation: local.installation,
     };
     let limit = local.config.handshake_time_max;
     if let Some(client) = &local.client {

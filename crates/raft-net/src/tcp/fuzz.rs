@@ -22,7 +22,7 @@ use super::{LocalNode, TcpConfig, now};
 use crate::chunk::{REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::fetch::bytes_max;
 use crate::frame::FrameReader;
-use crate::hello::{Hello, Purpose, VersionRange, check_hello};
+use crate::hello::{Hello, Installation, Purpose, VersionRange, check_hello};
 use crate::lock::Mutex;
 use crate::{
     Class, InboundHandler, Inbox, InboxLimits, PeerList, TransportEvent, UnknownPeerPolicy,
@@ -62,7 +62,7 @@ pub async fn accept(me: Identity, bytes: &[u8]) -> Heard {
     let (mut stream, mut heard) = (bytes, Heard::default());
     let Ok(hello) = read_hello(&mut stream, limit).await else { return heard };
     let checked = check_hello(&hello, me, &PeerList::new(), UnknownPeerPolicy::Welcome);
-    answer_hello(&mut sink(), me, checked.as_ref().copied(), limit)
+    answer_hello(&mut sink(), me, Installation::UNKNOWN, checked.as_ref().copied(), limit)
         .await
         .expect("a sink takes all");
     let Ok(version) = checked else { return heard };
@@ -109,7 +109,9 @@ pub async fn dial(me: Identity, to: NodeId, purpose: u8, bytes: &[u8]) -> Heard 
     let (config, mut heard) = (TcpConfig::default(), Heard::default());
     let purpose = Purpose::from_byte(purpose % 3).expect("there are three");
     let (versions, address) = (VersionRange::SPOKEN, String::new());
-    let hello = Hello { versions, identity: me, to, purpose, address, application_version: 0 };
+    let (application_version, installation) = (0, Installation::UNKNOWN);
+    let hello =
+        Hello { versions, identity: me, to, purpose, address, application_version, installation };
     let mut stream = join(bytes, sink());
     let limit = config.handshake_time_max;
     let Ok(Ok(welcome)) = client_handshake(&mut stream, &hello, limit).await else { return heard };

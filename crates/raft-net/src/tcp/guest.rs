@@ -14,7 +14,7 @@ use super::dial::connect_by;
 use super::peer::PacketSize;
 use super::request::exchange;
 use super::security::{Protection, TransportSecurity};
-use crate::hello::{Hello, Purpose, VersionRange};
+use crate::hello::{Hello, Installation, Purpose, VersionRange};
 
 pub(crate) const GUEST_NODE: NodeId = NodeId::new(u64::MAX - 1).expect("it is above zero");
 
@@ -41,6 +41,7 @@ pub async fn request_as_guest(
         purpose: Purpose::Requests,
         address: String::new(),
         application_version: 0,
+        installation: Installation::UNKNOWN,
     };
     let connected = connect_by(&security, address, PacketSize::Large, &hello, limit).await;
     let (stream, welcome) = connected.map_err(|error| io::Error::other(error.to_string()))?;

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::Identity;
+use raft_core::start::FailedHandshake;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::Fault;
 use crate::frame::{
     Frame, FrameError, FrameReader, HANDSHAKE_VERSION, HEADER_BYTES, Kind, put_frame,
 };
-use crate::hello::{Hello, Refusal, Welcome, put_identity};
+use crate::hello::{Hello, Installation, Refusal, Welcome, put_identity};
 
 /// The first bytes of every connection, which identify the protocol.
 pub(super) const PREFACE: &[u8; 8] = b"raft/net";
@@ -54,14 +55,18 @@ pub(super) enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// Whether the other end may be a node with other settings of TLS.
-    pub(super) fn is_tls_mismatch(&self) -> bool {
+    /// How the handshake failed, if the other end may be a node with other settings of TLS.
+    pub(super) fn tls_mismatch(&self) -> Option<FailedHandshake> {
         #[cfg(feature = "tls")]
         if let Self::Tls(error) = self {
             use crate::tls::TlsError::{Plaintext, Rejected, Untrusted};
-            return matches!(error, Plaintext | Untrusted { .. } | Rejected { .. });
+            if matches!(error, Rejected { .. }) {
+                return Some(FailedHandshake::RejectedByCaller);
+            }
+            let is_mismatch = matches!(error, Plaintext | Untrusted { .. });
+            return is_mismatch.then_some(FailedHandshake::Unidentified);
         }
-        matches!(self, Self::Encrypted)
+        matches!(self, Self::Encrypted).then_some(FailedHandshake::Unidentified)
     }
 
     /// Whether it timed out: the path may drop large packets.
@@ -185,13 +190,14 @@ pub(super) async fn read_hello(
 pub(super) async fn answer_hello(
     stream: &mut (impl AsyncWrite + Unpin),
     me: Identity,
+    installation: Installation,
     response: Result<u8, &Refusal>,
     limit: Duration,
 ) -> Result<(), HandshakeError> {
     let mut out = BytesMut::new();
     match response {
         Ok(version) => {
-            let welcome = Welcome { version, identity: me };
+            let welcome = Welcome { version, identity: me, installation };
             put_frame(&mut out, Kind::Welcome, HANDSHAKE_VERSION, |out| welcome.encode(out));
         }
         Err(refusal) => put_frame(&mut out, Kind::Refusal, HANDSHAKE_VERSION, |out| {
@@ -265,13 +271,18 @@ mod tests {
         let (identity, to) = (identity(1), NodeId::new(2).unwrap());
         let (versions, address) = (VersionRange::SPOKEN, String::new());
         let purpose = Purpose::Messages(Class::Control);
-        Hello { versions, identity, to, purpose, address, application_version: 2 }
+        let installation = Installation::UNKNOWN;
+        Hello { versions, identity, to, purpose, address, application_version: 2, installation }
+    }
+
+    fn welcome(version: u8, identity: Identity) -> Welcome {
+        Welcome { version, identity, installation: Installation([3, 4]) }
     }
 
     /// Both ends of a handshake agree on its result, whether it succeeds or not.
     #[tokio::test]
     async fn the_response_reaches_the_node_that_dials() {
-        let welcome = Welcome { version: 1, identity: identity(2) };
+        let welcome = welcome(1, identity(2));
         let refusal = Refusal { code: RefusalCode::OwnId, sentence: "no".to_owned() };
         for response in [Ok(&welcome), Err(&refusal)] {
             let (mut dialer, mut acceptor) = duplex(64);
@@ -279,7 +290,8 @@ mod tests {
             let accepting = async {
                 let received = read_hello(&mut acceptor, LIMIT).await.unwrap();
                 let version = response.map(|welcome| welcome.version);
-                answer_hello(&mut acceptor, identity(2), version, LIMIT).await.unwrap();
+                let Welcome { identity, installation, .. } = welcome;
+                answer_hello(&mut acceptor, identity, installation, version, LIMIT).await.unwrap();
                 received
             };
             let (result, received) =
@@ -306,15 +318,11 @@ mod tests {
     async fn a_welcome_from_another_is_not_believed() {
         let mut foreign = identity(2);
         foreign.cluster = ClusterId::new(9);
-        let wrong = [
-            Welcome { version: 1, identity: identity(3) },
-            Welcome { version: 1, identity: foreign },
-            Welcome { version: 8, identity: identity(2) },
-        ];
+        let wrong = [welcome(1, identity(3)), welcome(1, foreign), welcome(8, identity(2))];
         for welcome in wrong {
             let (mut dialer, mut acceptor) = duplex(4096);
             let (me, version) = (welcome.identity, Ok(welcome.version));
-            answer_hello(&mut acceptor, me, version, LIMIT).await.unwrap();
+            answer_hello(&mut acceptor, me, welcome.installation, version, LIMIT).await.unwrap();
             let error = client_handshake(&mut dialer, &hello(), LIMIT).await.unwrap_err();
             assert_eq!(error.fault(), Some(Fault::Misplaced));
         }

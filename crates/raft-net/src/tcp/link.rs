@@ -174,7 +174,9 @@ impl Dialer {
         let (resolved, limit) = (in_turn(resolved, turn), HANDSHAKE_TIME_MAX);
         match open_resolved(&self.security, address, resolved, PacketSize::Large, limit).await {
             Ok(socket) => Ok(Link::new(socket, Kind::Reply, Kind::Call)),
-            Err(DialError::Handshake(error)) if error.is_tls_mismatch() => Err(invalid(error)),
+            Err(DialError::Handshake(error)) if error.tls_mismatch().is_some() => {
+                Err(invalid(error))
+            }
             Err(error) => Err(io::Error::other(error.to_string())),
         }
     }

@@ -4,14 +4,17 @@
 //!   gets the answer, so a slow name server delays the first connection and prevents none.
 //! * The process keeps the last addresses of each name. They are used while the name server is slow
 //!   or fails, so that its outage does not become one of the cluster.
+//! * It forgets them when the name server says that the name has no address. The addresses of a
+//!   deleted pod soon belong to another one. Connections that are open stay open.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType, getaddrinfo};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -23,11 +26,12 @@ use crate::lock::Mutex;
 ///
 /// The lookup starts when you call this function. It continues even if you drop the future or
 /// `limit` expires, and a later call gets its result. Once a name has been resolved, its last known
-/// addresses are returned whenever the DNS server fails or takes longer than 250 ms.
+/// addresses are returned whenever the DNS server fails or takes longer than 250 ms. They're
+/// forgotten as soon as the server responds that the name doesn't exist or has no address.
 ///
 /// # Errors
 ///
-/// Fails if the name has never been resolved, and the lookup fails or takes longer than `limit`.
+/// Fails if the name has no known addresses, and the lookup fails or takes longer than `limit`.
 /// The error message includes the name.
 pub fn resolve(
     address: &str,
@@ -85,7 +89,7 @@ struct Name {
 #[derive(Default)]
 struct NameState {
     is_resolving: bool,
-    /// The addresses of the last lookup that found some.
+    /// The addresses of the last lookup that the name server responded to.
     addresses: Vec<SocketAddr>,
     found_at: Option<Instant>,
     /// Why the last lookup that failed found none.
@@ -127,7 +131,7 @@ impl Name {
             Ok(_) if took >= SLOW_TIME_MIN => self.warnings.warn(format_args!(
                 "resolving the name {host} took {took:.1?}; check this machine's DNS servers"
             )),
-            Err(error) if self.state.borrow().found_at.is_some() => {
+            Err(error) if !is_unknown(error) && self.state.borrow().found_at.is_some() => {
                 self.warnings.warn(format_args!(
                     "cannot resolve the name {host}; using its last known address instead: {error}"
                 ));
@@ -139,7 +143,12 @@ impl Name {
             state.is_resolving = false;
             match answer {
                 Ok(addresses) => (state.addresses, state.found_at) = (addresses, Some(now())),
-                Err(error) => state.failure = error.to_string(),
+                Err(error) => {
+                    if is_unknown(&error) {
+                        (state.addresses, state.found_at) = (Vec::new(), None);
+                    }
+                    state.failure = error.to_string();
+                }
             }
         });
     }
@@ -162,6 +171,11 @@ impl Name {
     }
 }
 
+/// Whether a lookup failed because the name has no address, and not because of an outage.
+fn is_unknown(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound
+}
+
 /// Asks the resolver of the system, which may block for half a minute.
 fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
     #[cfg(test)]
@@ -169,9 +183,16 @@ fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
         return answer;
     }
     // The resolver takes an IPv6 address with the name of an interface, but not its brackets.
-    let found: Vec<_> = (host.trim_matches(['[', ']']), 0).to_socket_addrs()?.collect();
+    let host = host.trim_matches(['[', ']']);
+    let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
+    let found = getaddrinfo(Some(host), None, Some(hints)).map_err(|error| {
+        let is_unknown = matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData);
+        let kind = if is_unknown { io::ErrorKind::NotFound } else { io::ErrorKind::Other };
+        io::Error::new(kind, error.to_string())
+    })?;
+    let found: Vec<_> = found.flatten().map(|info| info.sockaddr).collect();
     if found.is_empty() {
-        Err(io::Error::other("the lookup returned no addresses"))
+        Err(io::Error::new(io::ErrorKind::NotFound, "the lookup returned no addresses"))
     } else {
         Ok(found)
     }
@@ -290,6 +311,24 @@ mod tests {
         answer(&next_question().await, "127.0.0.2:0");
         drop(state.wait_for(|state| !state.is_resolving).await);
         assert_eq!(ask().await.unwrap(), new);
+    }
+
+    #[tokio::test]
+    async fn the_address_of_a_name_that_no_longer_exists_is_forgotten() {
+        let mut next_question = name_server("deleted.test");
+        let ask = || resolve("deleted.test:7", LOOKUP_TIME_MAX);
+        let first = ask();
+        answer(&next_question().await, "127.0.0.1:0");
+        first.await.unwrap();
+
+        age("deleted.test");
+        drop(ask());
+        next_question().await.send(Err(io::ErrorKind::NotFound.into())).unwrap();
+        let mut state = NAMES.lock()["deleted.test"].state.subscribe();
+        drop(state.wait_for(|state| !state.is_resolving).await);
+        let during_outage = ask();
+        drop(next_question().await);
+        assert!(during_outage.await.is_err());
     }
 
     #[tokio::test]

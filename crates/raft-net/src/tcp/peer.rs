@@ -2,17 +2,19 @@
 
 use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use raft_core::{Incarnation, NodeId};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
-use super::TcpConfig;
 use super::failures::Failures;
 use super::queue::Queue;
 use super::rpc::RequestNumber;
 use super::warn_limiter::WarnLimiter;
-use crate::hello::Hello;
+use super::{TcpConfig, now};
+use crate::hello::{Hello, Installation};
 use crate::lock::Mutex;
 use crate::stats::PeerStats;
 use crate::{Class, PeerAddress};
@@ -27,6 +29,8 @@ pub(super) struct Peer {
     pub(super) dial_address: watch::Sender<DialAddress>,
     /// Notified when the node has connected to us, so that it is dialled without further delay.
     pub(super) inbound_connected: Notify,
+    /// The installation of the node at the other end of our outbound connections, while they're up.
+    pub(super) reached_installation: watch::Sender<Option<Installation>>,
     pub(super) warnings: WarnLimiter,
     /// Whether connections use a small TCP segment size.
     has_small_packets: AtomicBool,
@@ -70,9 +74,16 @@ struct PeerState {
     /// The address in the peer list, and the additional address at which the node was found
     /// instead.
     found: Option<(String, String)>,
+    /// The address of our latest outbound connections.
+    reached: Option<String>,
+    /// An additional address at which the host has found an old copy of the node, and when.
+    abandoned: Option<(String, Instant)>,
     /// The tasks that receive from it, by class.
     readers: [Option<Reader>; 2],
 }
+
+/// An abandoned address is tried again after this time, because the member may move back to it.
+const ABANDONED_TIME: Duration = Duration::from_secs(10);
 
 /// A task that receives from a node.
 #[derive(Debug)]
@@ -91,6 +102,7 @@ impl Peer {
             bulk: Queue::new(config.bulk_queue_bytes_max),
             dial_address: watch::Sender::new(DialAddress::Unknown),
             inbound_connected: Notify::new(),
+            reached_installation: watch::Sender::new(None),
             warnings: WarnLimiter::default(),
             has_small_packets: AtomicBool::new(false),
             generations: Default::default(),
@@ -164,6 +176,35 @@ impl Peer {
         if state.found.take_if(|(_, found)| found == address).is_some() {
             self.update_dial_address(&state);
         }
+    }
+
+    /// Stops using the additional address at which the node was found, if there is one.
+    pub(super) fn abandon_found_address(&self) {
+        let mut state = self.state.lock();
+        if let Some((_, address)) = state.found.take() {
+            state.abandoned = Some((address, now()));
+            self.update_dial_address(&state);
+        }
+    }
+
+    pub(super) fn has_abandoned(&self, address: &str) -> bool {
+        let state = self.state.lock();
+        let abandoned = state.abandoned.as_ref();
+        abandoned.is_some_and(|(last, at)| last == address && now() - *at < ABANDONED_TIME)
+    }
+
+    pub(super) fn note_reached(&self, address: &str) {
+        self.state.lock().reached = Some(address.to_owned());
+    }
+
+    /// The address of our latest connections to the node. If it's one of the node's `aliases`, and
+    /// so is the address in the peer list, the result is the latter.
+    pub(super) fn reached_address(&self, aliases: &[String]) -> Option<String> {
+        let state = self.state.lock();
+        let reached = state.reached.as_ref()?;
+        let listed = state.listed.as_ref().map(|listed| &listed.address);
+        let same = listed.filter(|listed| aliases.contains(listed) && aliases.contains(reached));
+        Some(same.unwrap_or(reached).clone())
     }
 
     /// Updates the address for the dialling task, and opens the queues if it changed.
@@ -336,6 +377,7 @@ mod tests {
             purpose: Purpose::Messages(Class::Control),
             address: address.to_owned(),
             application_version: 0,
+            installation: Installation::UNKNOWN,
         }
     }
 
@@ -373,6 +415,20 @@ mod tests {
         peer.start_reader(Class::Bulk, Incarnation::new(1), |_| {
             panic!("a removed peer gets no reader")
         });
+    }
+
+    #[test]
+    fn an_abandoned_address_gives_way_to_the_listed_one() {
+        let peer = Peer::new(NodeId::new(1).unwrap(), &TcpConfig::default());
+        peer.set_listed_address(PeerAddress::new("listed:1"));
+        peer.use_found_address("found:1");
+        peer.note_reached("found:1");
+        let both = ["found:1", "listed:1"].map(str::to_owned);
+        assert_eq!(peer.reached_address(&both[..1]).unwrap(), "found:1");
+        assert_eq!(peer.reached_address(&both).unwrap(), "listed:1");
+        peer.abandon_found_address();
+        assert_eq!(*peer.dial_address.borrow(), DialAddress::At("listed:1".to_owned()));
+        assert!(peer.has_abandoned("found:1") && !peer.has_abandoned("listed:1"));
     }
 
     /// The address in the peer list takes precedence over the advertised one, unless it is empty.

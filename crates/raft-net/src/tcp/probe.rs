@@ -22,7 +22,8 @@ use super::peer::PacketSize;
 use super::security::{Protection, TransportSecurity};
 use crate::frame::{Frame, FrameError, Kind};
 use crate::hello::{
-    Hello, Purpose, Refusal, RefusalCode, TEXT_BYTES_MAX, VersionRange, Welcome, take_identity,
+    Hello, Installation, Purpose, Refusal, RefusalCode, TEXT_BYTES_MAX, VersionRange, Welcome,
+    take_identity,
 };
 use crate::{Class, NetError};
 
@@ -173,6 +174,7 @@ async fn send_probe(
         purpose: Purpose::Messages(Class::Control),
         address: String::new(),
         application_version: 0,
+        installation: Installation::UNKNOWN,
     };
     let answered = within(limit, handshake::exchange_hello(&mut stream, &hello));
     answered.await.map_err(DialError::Handshake)

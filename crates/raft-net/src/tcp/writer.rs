@@ -83,7 +83,8 @@ pub(super) async fn carry(
     pair: ConnectionPair,
     dial_address: &mut watch::Receiver<DialAddress>,
 ) -> OutboundClosed {
-    let Welcome { identity, version } = pair.welcome;
+    let Welcome { identity, version, installation } = pair.welcome;
+    peer.reached_installation.send_replace(Some(installation));
     *peer.failures() = Failures::default();
     {
         let mut counters = peer.counters();
@@ -125,6 +126,7 @@ pub(super) async fn carry(
     // All tasks end before the queues are opened again, so that none of them takes messages for the
     // next pair.
     tasks.shutdown().await;
+    peer.reached_installation.send_replace(None);
     why
 }
 

@@ -48,7 +48,7 @@ impl Hello {
         body.extend(self.cluster.to_le_bytes());
         body.push(self.node);
         body.extend(self.incarnation.to_le_bytes());
-        body.extend([self.to, self.class, 0]);
+        body.extend([self.to, self.class, 0, 0]);
         [PREFACE, &frame(1, 1, &body)].concat()
     }
 }

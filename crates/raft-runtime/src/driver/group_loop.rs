@@ -9,8 +9,10 @@
 
 mod catch_up;
 mod log_growth;
+mod moves;
 mod newcomer;
 mod pause;
+mod permission;
 mod placement;
 mod publish;
 mod snapshots;
@@ -40,6 +42,7 @@ use tracing::Instrument as _;
 pub(crate) use self::log_growth::LogGrowth;
 pub(crate) use self::newcomer::Newcomer;
 use self::pause::{Pause, brings_entries};
+pub(crate) use self::permission::Permission;
 pub(crate) use self::placement::PlacementFeed;
 pub(crate) use self::watch::Watch;
 use crate::clock::Clock;
@@ -101,6 +104,7 @@ pub(crate) struct GroupLoop {
     /// Set when the group has not dropped its old entries, and may have to take no new ones.
     pub(crate) pause: Option<Pause>,
     pub(crate) watch: Watch,
+    pub(crate) permission: Permission,
     /// `None` unless this node takes part in leader placement.
     pub(crate) placement: Option<Box<PlacementFeed>>,
     /// The message of the panic that stopped the node.
@@ -145,6 +149,7 @@ impl GroupLoop {
         // Until this time, new proposals may wait for the callers of earlier ones.
         let mut awaited_until = Time::NEVER;
         self.publish(true);
+        self.note_earlier_connections();
         loop {
             self.pull();
 
@@ -210,7 +215,8 @@ impl GroupLoop {
                 self.note_late_heartbeat(due, now);
                 self.node.set_overloaded(self.is_loaded);
                 self.node.handle_timeout(now);
-                if self.node.is_removed() {
+                if self.node.is_removed() && !self.shared.health.may_return.load(Ordering::Acquire)
+                {
                     return Err(Halted::Removed);
                 }
             }
@@ -319,7 +325,8 @@ impl GroupLoop {
             Input::Unreadable(reason) => self.watch.unreadable = Some(reason),
             Input::Met(peer, likeness) => self.met(now, peer, likeness)?,
             Input::MetLeader(peer, likeness) => self.met_leader(peer, likeness),
-            Input::Compared(trouble) => self.note_comparison(trouble),
+            Input::Compared(finding) => self.note_comparison(&finding),
+            Input::Resume(done) => self.resume_serving(now, done),
             Input::FetchFailed(reason) => self.watch.catch_up.fetch_failed(now, reason),
             Input::Fetched(fetched) => self.handle_fetched(now, *fetched),
             Input::Snapshot(answer) => self.request_snapshot(now, answer),
@@ -344,7 +351,11 @@ impl GroupLoop {
                 self.node.reserve_for(self.uses_reserve.filter(|_| has_reserve));
             }
             Input::AvoidLeading(avoids) => self.node.avoid_leading(avoids),
-            Input::AllowFounding => self.node.allow_founding(),
+            Input::AllowFounding => self.allow_founding(),
+            Input::StartDecided { may_bootstrap, obstacle } => {
+                self.note_start_decision(may_bootstrap, obstacle);
+            }
+            Input::RefusedCall(obstacle) => self.note_refused_call(now, obstacle),
             Input::AskIfRemoved(node) => self.node.ask_if_removed(now, node),
             Input::DiskFailed(error) => return Err(Halted::Storage(error)),
             Input::Halted(halt) => return Err(Halted::StateMachine(halt)),
@@ -384,6 +395,7 @@ impl GroupLoop {
                 self.watch.newcomer.iter_mut().for_each(|it| it.forget(peer.node));
                 self.running.greet(peer.node);
                 self.running.upgrade.revoke_clearance();
+                self.note_reached_address(now, peer.node);
                 self.node.handle_connected(now, peer.node);
             }
             TransportEvent::PeerDown(node) => {
@@ -612,6 +624,9 @@ impl GroupLoop {
                     SnapshotError::io("cannot take a snapshot; see this node's log for the cause");
                 let error = self.watch.unreadable.clone().map_or(other, SnapshotError::Malformed);
                 self.end_snapshots(&Err(error));
+            }
+            Notice::PeerRefused { peer, reason: raft_core::RefusalReason::OldCopy } => {
+                self.leave_old_copy(peer.node);
             }
             Notice::PeerRefused { peer, reason } => self.log_refused_peer(peer, reason),
             Notice::Violation(violation) => log_violation(violation),

@@ -102,6 +102,6 @@ mod tests {
         assert!(queue.push(1));
         assert_eq!(queue.close(), [1]);
         assert!(!queue.push(2));
-        assert_eq!(queue.close(), []);
+        assert!(queue.close().is_empty());
     }
 }

@@ -8,7 +8,10 @@
 //! 2. Each of them probes both addresses. If `n3`'s disk also responds from another
 //!    process, the newcomer is a copy and stops. Otherwise they start dialing 10.0.0.9, which works
 //!    even if they need `n3` for a quorum.
-//! 3. The leader writes the new address into the membership.
+//! 3. Once `n3` has caught up, the leader writes the new address into the membership.
+//!
+//! The copy that `n3` may have left at 10.0.0.3 lacks that entry, so its reports are refused. So
+//! are those of a member with another cluster token or join secret, which may belong to a clone.
 //!
 //! With TLS, the report is heard only if `n3`'s certificate identifies it: by a host that the
 //! others know, or by its name (see `self_join.rs`). Otherwise it takes a `member update`.
@@ -22,14 +25,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft_api::membership as own;
 use raft_api::membership::change::Kind;
 use raft_api::prost::{self, Message};
-use raft_runtime::{Identity, NodeId};
+use raft_runtime::{EntryId, Identity, Index, Membership, NodeId, Term};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::freshness::Freshness;
 use super::join::{JoinError, PROBE_TIME_MAX, other_addresses, probe_all};
 use super::self_join::report_move;
 use super::survey::{Peer, survey};
-use super::transport::{addresses, member_addresses};
+use super::transport::{addresses, fingerprints, member_addresses};
 use super::{Member, RequestOrigin};
 use crate::config::{Config, Url};
 use crate::shell::quote;
@@ -52,9 +56,41 @@ pub(super) struct Report {
     process: u64,
     #[prost(string, repeated, tag = "3")]
     pub(super) peer_urls: Vec<String>,
-    /// Whether the operator has stated these URLs. Otherwise they are guesses.
+    /// Whether the leader may write these URLs into the membership.
     #[prost(bool, tag = "4")]
-    is_stated: bool,
+    may_be_recorded: bool,
+    /// What the member's own log says about its address. Versions before 0.5 don't send this.
+    #[prost(message, optional, tag = "5")]
+    listing: Option<Listing>,
+    /// The member's [`fingerprints`].
+    #[prost(fixed64, repeated, tag = "6")]
+    fingerprints: Vec<u64>,
+}
+
+/// A member's address in the membership of the entry at `term` and `index`.
+#[derive(Clone, Message)]
+#[prost(prost_path = "prost")]
+struct Listing {
+    #[prost(bytes = "vec", tag = "1")]
+    address: Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    term: u64,
+    #[prost(uint64, tag = "3")]
+    index: u64,
+}
+
+impl Report {
+    /// Why the sender can't be `node` at a new address, according to a peer with this membership
+    /// and these fingerprints.
+    fn objection(&self, node: NodeId, ours: &Membership, own: [u64; 2]) -> Option<Whereabouts> {
+        let differs = |(theirs, ours): (&u64, u64)| *theirs != ours && *theirs != 0 && ours != 0;
+        if self.fingerprints.iter().zip(own).any(differs) {
+            return Some(Whereabouts::OtherInstallation);
+        }
+        let Listing { address, term, index } = self.listing.as_ref()?;
+        let as_of = EntryId::new(Term::new(*term), Index::new(*index));
+        ours.has_moved_since(node, address, as_of).then_some(Whereabouts::LeftBehind)
+    }
 }
 
 /// What a peer has found out about a [`Report`].
@@ -69,6 +105,10 @@ pub(super) enum Whereabouts {
     Moved = 2,
     /// Another process runs with the same disk.
     Duplicated = 3,
+    /// Only a reported address leads to the sender, and its disk is from before the last move.
+    LeftBehind = 4,
+    /// Only a reported address leads to the sender, and it has another token or join secret.
+    OtherInstallation = 5,
 }
 
 /// A peer's response to a [`Report`].
@@ -114,8 +154,10 @@ pub(crate) async fn follow_move(member: &Member) -> Result<(), JoinError> {
             member.announce().await;
             return Ok(());
         }
-        rounds += 1;
-        if rounds == ROUNDS_BEFORE_WARNING {
+        // The move of a member that is still catching up isn't overdue.
+        let is_catching_up = had_leader && member.freshness() == Freshness::Behind;
+        rounds += usize::from(rounds == 0 || !is_catching_up);
+        if rounds == ROUNDS_BEFORE_WARNING && !is_catching_up {
             member.warn_of_address(&found).await;
         }
         sleep(pause).await;
@@ -172,7 +214,23 @@ impl Member {
         let is_guessed = !config.stated.peer_urls && found.contains(&Whereabouts::Moved);
         let is_unreached =
             !found.is_empty() && found.iter().all(|seen| *seen == Whereabouts::Unknown);
-        if is_guessed || !self.is_at_recorded_address().await {
+        let update = || {
+            let urls = possible_urls(config).join(",");
+            format!("raftctl member update {id:x} --peer-urls={}", quote(&urls))
+        };
+        if found.contains(&Whereabouts::LeftBehind) {
+            tracing::error!(
+                "this data directory is from before the member's last move, so it can't vote; stop \
+                 this copy, or if there is no newer one, run: {}",
+                update()
+            );
+        } else if found.contains(&Whereabouts::OtherInstallation) {
+            tracing::error!(
+                "the cluster doesn't follow this member to a new peer URL because its token or \
+                 join secret differs; if this isn't a clone, run: {}",
+                update()
+            );
+        } else if is_guessed || !self.is_at_recorded_address().await {
             let urls = if is_guessed { "URL".into() } else { possible_urls(config).join(",") };
             tracing::warn!(
                 "the cluster still has this member's old peer URL; to correct it, run: raftctl \
@@ -193,8 +251,21 @@ impl Member {
         if self.is_empty() {
             return Vec::new();
         }
-        let (peer_urls, is_stated) = (possible_urls(config), config.stated.peer_urls);
-        let report = Report { id: self.id(), process: self.process.number, peer_urls, is_stated };
+        let EntryId { term, index } = membership.id();
+        let listing = membership.members().get(&self.raft.id()).map(|own| Listing {
+            address: own.address.to_vec(),
+            term: term.get(),
+            index: index.get(),
+        });
+        let report = Report {
+            id: self.id(),
+            process: self.process.number,
+            peer_urls: possible_urls(config),
+            // A member that moved on before it had the entry would look like an old copy.
+            may_be_recorded: config.stated.peer_urls && self.freshness() == Freshness::Current,
+            listing,
+            fingerprints: fingerprints(config).into(),
+        };
         if membership.members().len() == 1 {
             return vec![self.move_alone(&report).await.into()];
         }
@@ -257,6 +328,9 @@ impl Member {
         if finding.whereabouts() != Whereabouts::Moved {
             return finding;
         }
+        if let Some(objection) = report.objection(node, &membership, fingerprints(&self.config)) {
+            return objection.into();
+        }
         self.process.moved.lock().insert(node, responses.into_keys().collect());
         self.record_move(report).await.into()
     }
@@ -268,7 +342,7 @@ impl Member {
 
     /// Writes stated peer URLs into the membership, if this member is the leader.
     async fn record_move(&self, report: &Report) -> Whereabouts {
-        if !report.is_stated || self.leader() != self.id() {
+        if !report.may_be_recorded || self.leader() != self.id() {
             return Whereabouts::Moved;
         }
         let moved = own::Move { id: report.id, peer_urls: report.peer_urls.clone() };
@@ -307,6 +381,21 @@ mod tests {
         assert_eq!(locate(&[("old", 8)]).0, Whereabouts::Unknown);
         assert_eq!(locate(&[("old", 8), ("new", 7)]), (Whereabouts::Duplicated, "old".into()));
         assert_eq!(locate(&[("old", 7), ("new", 8)]), (Whereabouts::Duplicated, "new".into()));
+    }
+
+    #[test]
+    fn neither_an_old_copy_nor_a_clone_passes_for_a_moved_member() {
+        let at_b = raft_runtime::Member { address: "b".into(), incarnation: None };
+        let entry = EntryId::new(Term::new(1), Index::new(5));
+        let ours = Membership::bootstrap([(node(1), at_b)].into()).brought_by(entry);
+        let objection = |address: &str, index, fingerprints: [u64; 2]| {
+            let listing = Some(Listing { address: address.into(), term: 1, index });
+            let report = Report { listing, fingerprints: fingerprints.into(), ..Report::default() };
+            report.objection(node(1), &ours, [7, 8])
+        };
+        assert_eq!(objection("a", 4, [7, 8]), Some(Whereabouts::LeftBehind));
+        assert_eq!(objection("b", 5, [7, 9]), Some(Whereabouts::OtherInstallation));
+        assert_eq!([objection("b", 4, [0, 8]), objection("c", 6, [7, 0])], [None, None]);
     }
 
     #[test]

@@ -8,6 +8,8 @@
 //! * It is refused if it was removed. The announcement of a member outlasts its removal, and the
 //!   cluster removes no member by itself, so the replicated state knows all who were sent away.
 //!   `raftctl member retire` marks the announcement so that the member may return.
+//! * Only that refusal is final. After any other, such as a wrong secret or a cluster without a
+//!   quorum, the member keeps its data and asks again.
 
 mod rules;
 #[cfg(test)]
@@ -26,7 +28,7 @@ use raft_runtime::{
     Promotion, Trouble, request_as_guest,
 };
 use raft_service::backups::driver::PeerReport;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::rules::Rules;
 use super::Member;
@@ -41,7 +43,10 @@ use crate::config::{ClusterState, Config, Url};
 use crate::store::proposer::{partly_applied, write_refused};
 
 /// The time between two requests of a member.
-pub(super) const ASK_INTERVAL: Duration = Duration::from_secs(1);
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of election timeouts after which a member repeats why it isn't being added.
+const REMINDER_TIMEOUTS: u32 = 20;
 
 /// A running member looks an id up in a round trip or two, and a founding waits no longer for it.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
@@ -231,12 +236,14 @@ pub(crate) async fn ask_until_led(member: Arc<Member>) {
     if config.initial_cluster_state != ClusterState::Auto {
         return;
     }
+    member.raft.keep_running_if_removed(true);
+    let mut reminded_at = Instant::now();
     loop {
         sleep(ASK_INTERVAL).await;
         let (membership, troubles) = (member.raft.membership().await, member.raft.troubles());
         let is_listed = membership.members().contains_key(&member.raft.id());
         if is_listed && member.raft.leader().is_some() {
-            return;
+            return member.raft.keep_running_if_removed(false);
         }
         if !seems_left_out(is_listed, &troubles) {
             continue;
@@ -245,11 +252,21 @@ pub(crate) async fn ask_until_led(member: Arc<Member>) {
         let known = member_addresses(&membership, |node| node != member.raft.id()).into_iter();
         addresses.extend(known.map(|address| (String::new(), address)));
         addresses
-            .extend(member.process.start.lock().callers().map(|at| (String::new(), at.clone())));
+            .extend(member.process.starter.callers().into_iter().map(|at| (String::new(), at)));
         let (mut found, _) = probe_all(&addresses, &config.ports.peers, Duration::MAX).await;
         found.retain(|_, node| node.cluster == member.raft_cluster);
-        if let Err(reasons) = ask(config, Request::new(config, member.id().into()), &found).await {
-            log_refusals(reasons, &mut logged);
+        let asked = ask(config, Request::new(config, member.id().into()), &found).await;
+        // An ID that belongs to another member is as final as a removal.
+        let is_final = match &asked {
+            Ok(answer) => answer.is_taken,
+            Err(reasons) => reasons.iter().any(|reason| reason.starts_with(REMOVED)),
+        };
+        member.raft.keep_running_if_removed(!is_final);
+        log_refusals(asked.err().unwrap_or_default(), &mut logged);
+        if !logged.is_empty() && reminded_at.elapsed() > REMINDER_TIMEOUTS * config.election_timeout
+        {
+            reminded_at = Instant::now();
+            tracing::warn!("this member is still asking to be added: {}", logged.join("; "));
         }
     }
 }
@@ -267,6 +284,9 @@ pub(super) fn log_refusals(reasons: Vec<String>, logged: &mut Vec<String>) {
         *logged = reasons;
     }
 }
+
+/// How the refusal of a removed member begins. This text is part of the protocol.
+const REMOVED: &str = "it was removed from the cluster";
 
 /// The refusal of a process whose node does not run. It says nothing about its data.
 pub(super) const NOT_RUNNING: &str = "a member is starting or stopping";
@@ -313,7 +333,7 @@ pub(super) async fn answer(
     let membership = member.raft.metrics().status().membership;
     let voters = member_addresses(&membership, |node| membership.voters().contains(&node));
     let has_leader = member.raft.leader().is_some();
-    let mut found = member.process.suspects();
+    let mut found = member.process.starter.suspects();
     found.retain(|_| membership.id() == EntryId::ZERO);
     let backups = stranger.is_none().then(|| PeerReport::of(&*member));
     Answer { is_empty, process, has_leader, voters, found, backups, ..answer }
@@ -343,7 +363,7 @@ impl Member {
         let has_token = rules.has_token(request, &urls);
         if request.is_worth_a_survey(has_token) {
             let data = if request.has_data { CallerData::Present } else { CallerData::Absent };
-            self.process.start.lock().handle_call(first.authority(), data);
+            self.process.starter.handle_call(first.authority(), data);
         }
         if !has_token {
             return Err("the cluster uses a different --initial-cluster-token".to_owned());
@@ -361,10 +381,6 @@ impl Member {
             return Ok(answer);
         }
         let (name, peer_urls) = (&new.name, new.peer_urls.join(","));
-        let has_other_issuer = stranger.is_some_and(|shown| !shown.has_own_issuer());
-        let proof = rules.check_proof(request, has_other_issuer).inspect_err(|cause| {
-            self.decisions.record(format!("not adding a member at {first}: {cause}"));
-        })?;
         let failed = |error: &dyn std::fmt::Display| {
             format!("the cluster cannot add the member right now: {error}")
         };
@@ -376,10 +392,12 @@ impl Member {
         if !rules.former_members(new).is_empty() {
             self.decisions.record(format!("not adding {name} at {peer_urls}: it was removed"));
             let command = add_command(name, &new.peer_urls);
-            return Err(format!(
-                "it was removed from the cluster; to bring it back, run {command}"
-            ));
+            return Err(format!("{REMOVED}; to bring it back, run {command}"));
         }
+        let has_other_issuer = stranger.is_some_and(|shown| !shown.has_own_issuer());
+        let proof = rules.check_proof(request, has_other_issuer).inspect_err(|cause| {
+            self.decisions.record(format!("not adding a member at {first}: {cause}"));
+        })?;
         let (address, promotion) = (first.authority().into(), Promotion::Automatic);
         // The change fails if the member was added and removed since the check above.
         let add = ChangeRequest::new([Change::AddLearner { node, address, promotion }]);

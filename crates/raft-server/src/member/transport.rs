@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raft_runtime::start::{CALL_INTERVAL, CallerData};
+use raft_runtime::start::CALL_INTERVAL;
 use raft_runtime::{Membership, NodeId, TcpConfig, TcpTransport};
+use sha2::{Digest as _, Sha256};
 
-use crate::config::ids::MemberId;
+use crate::config::ids::{DEFAULT_TOKEN, MemberId};
 use crate::config::{Config, Url};
 use crate::member::self_join::{Doorkeeper, answer};
 use crate::member::state_machine::Announced;
@@ -41,7 +42,6 @@ pub(crate) fn transport(
     let ids = config.initial_member_ids().into_values().map(MemberId::get);
     let initial: BTreeMap<u64, Vec<String>> =
         ids.zip(config.initial_cluster.values().map(|urls| addresses(urls))).collect();
-    let moves = Arc::clone(&process);
     let for_strangers = Arc::clone(&doorkeeper);
     transport
         .with_guest_handler(Arc::new(move |request| {
@@ -51,22 +51,30 @@ pub(crate) fn transport(
             Box::pin(answer(Arc::clone(&for_strangers), request, Some(certificate)))
         })
         .with_allowed_names_setting("--peer-cert-allowed-cn")
-        .with_refused_callers(move |address| match address {
-            Some(address) => process.start.lock().handle_call(address, CallerData::Unknown),
-            None => process.start.lock().handle_failed_handshake(process.age()),
-        })
+        .with_installation(fingerprints(config))
         .with_listen_addresses(listen.collect())
         .with_fallback_addresses(
             config.initial_cluster.values().flatten().map(Url::authority).collect(),
         )
         .with_node_addresses(move |node| {
-            let mut addresses = moves.moved.lock().get(&node).cloned().unwrap_or_default();
-            addresses.extend(match announced_addresses(&announced, node) {
+            // Listed together, a reported address would pass for an alias of the recorded one.
+            let reported = process.moved.lock().get(&node).cloned();
+            reported.unwrap_or_else(|| match announced_addresses(&announced, node) {
                 known if known.is_empty() => initial.get(&node.get()).cloned().unwrap_or_default(),
                 known => known,
-            });
-            addresses
+            })
         })
+}
+
+/// The fingerprints of the cluster token and the join secret, which tell this installation from a
+/// clone. Each is zero if the flags don't have it, as after `member add`.
+pub(super) fn fingerprints(config: &Config) -> [u64; 2] {
+    let shortened = |hash: &[u8]| hash.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+    let token = Some(&config.initial_cluster_token).filter(|token| *token != DEFAULT_TOKEN);
+    [
+        token.map_or(0, |token| shortened(&Sha256::digest(token))),
+        config.join_secret.as_ref().map_or(0, |secret| shortened(&secret.sign(b"installation"))),
+    ]
 }
 
 /// The addresses of all peer URLs that the cluster has recorded for a member.

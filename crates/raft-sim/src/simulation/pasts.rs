@@ -6,9 +6,11 @@
 //!
 //! * `pasts/starts.rs` is the host of [`raft_core::start`].
 //! * `pasts/incidents.rs` breaks things, and `pasts/checks.rs` judges the outcome.
+//! * `pasts/moves.rs` ends some runs with a member that moves twice, or leaves a copy behind.
 
 mod checks;
 mod incidents;
+mod moves;
 mod starts;
 
 use std::time::Duration;
@@ -16,6 +18,7 @@ use std::time::Duration;
 use raft_core::{Change, ClusterId, Founding, Healing, Limits, NodeId, RaftState, Role};
 
 use self::incidents::Incident;
+use self::moves::Move;
 pub(crate) use self::starts::Installation;
 use super::Simulation;
 use super::event::Event;
@@ -55,6 +58,7 @@ pub(crate) enum Stage {
     Growing,
     Retiring,
     Healing(Box<Incident>),
+    Moving(Move),
 }
 
 /// A cluster has to be founded and grown within this many of the longest election timeouts.
@@ -119,6 +123,9 @@ impl Simulation {
         if let Stage::Healing(_) = self.stage {
             return self.watch_incident();
         }
+        if let Stage::Moving(step) = self.stage {
+            return self.watch_move(step);
+        }
         if self.now > GROWTH_TIMEOUTS * self.parameters.election_max_ns() {
             return Err(Failure::new("liveness", format!("the cluster stays {:?}", self.stage)));
         }
@@ -133,7 +140,10 @@ impl Simulation {
                 self.power_off(0);
                 return self.request(leader, Change::Remove { node: first });
             }
-            Stage::Retiring | Stage::Healing(_) => self.begin_incident(leader),
+            Stage::Retiring if self.choices.chance(Site::Operator, 150_000) => {
+                self.begin_move(leader);
+            }
+            Stage::Retiring | Stage::Healing(_) | Stage::Moving(_) => self.begin_incident(leader),
         }
         Ok(())
     }

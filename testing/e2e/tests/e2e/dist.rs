@@ -16,7 +16,8 @@ use crate::self_operation::{SECRET, cluster, start_spare, voters_are};
 /// The flags in the command of a manifest.
 fn flags(manifest: &str) -> Vec<String> {
     let items = manifest.lines().filter_map(|line| line.trim().strip_prefix("- --"));
-    items.map(|flag| format!("--{}", flag.replace("$(POD)", "raftd-0"))).collect()
+    let expand = |flag: &str| flag.replace("$(POD)", "raftd-0").replace("$(NAMESPACE)", "default");
+    items.map(|flag| format!("--{}", expand(flag))).collect()
 }
 
 #[test]
@@ -54,6 +55,16 @@ fn a_first_and_a_later_pod_start_with_the_flags_of_the_stateful_set() {
             .map(str::to_owned),
     );
     assert!(!Config::parse(&flags, &[]).unwrap().is_initial_member());
+}
+
+#[test]
+fn the_stateful_set_has_other_ids_in_each_namespace() {
+    let manifest = include_str!("../../../../dist/kubernetes/statefulset.yaml");
+    let config =
+        |namespace| Config::parse(&flags(&manifest.replace("$(NAMESPACE)", namespace)), &[]);
+    let (one, other) = (config("a").unwrap(), config("b").unwrap());
+    assert_ne!(one.initial_cluster_token, other.initial_cluster_token);
+    assert_ne!(one.initial_advertise_peer_urls, other.initial_advertise_peer_urls);
 }
 
 /// Members need the policy `Parallel` to start together. With that policy, a rolling update of

@@ -8,6 +8,7 @@ use rustls::pki_types::pem::PemObject as _;
 use tempfile::TempDir;
 
 use super::*;
+use crate::hello::Installation;
 use crate::tcp::dial::{DialError, connect_by};
 use crate::tcp::peer::PacketSize;
 use crate::tcp::security::TransportSecurity;
@@ -99,6 +100,7 @@ async fn call(
         purpose,
         address: address(host),
         application_version: 0,
+        installation: Installation::UNKNOWN,
     };
     let security = TransportSecurity::open(&Protection::Tls(tls.clone())).unwrap();
     let at = to.local_addr().unwrap().to_string();

@@ -1,0 +1,99 @@
+//! Keeps apart two installations whose cluster, node, and disk IDs are the same.
+//!
+//! Suppose that a test cluster was cloned from the volumes of production, and has its own secrets.
+//! One of its pods is deleted, and a production pod gets the freed IP address. The clone's leader
+//! still calls that address, and its IDs are those of a production member.
+//!
+//! Different secrets prove nothing by themselves, because the members of one cluster also differ
+//! while their secrets are being replaced. So a caller with other secrets is heard only if the node
+//! that we reach by *dialing* that member has them too.
+
+use tokio::time::timeout;
+
+use super::peer::Peer;
+use super::{LocalNode, TcpTransport};
+use crate::hello::{Hello, Installation};
+
+impl TcpTransport {
+    /// Sets the fingerprints of two settings that tell this installation from others with the same
+    /// IDs, such as a clone. Zero stands for a setting that this node lacks.
+    ///
+    /// If a caller has a different fingerprint, this node first dials the member that the caller
+    /// claims to be, and accepts the caller only if it finds the same fingerprints there. You can
+    /// therefore change a setting on one node at a time. Anyone who connects can see fingerprints,
+    /// so they prevent accidents but not attacks.
+    #[must_use]
+    pub const fn with_installation(mut self, fingerprints: [u64; 2]) -> Self {
+        self.installation = Installation(fingerprints);
+        self
+    }
+}
+
+impl LocalNode {
+    /// Whether the sender of `hello` belongs to this installation. This may wait for a connection
+    /// to `peer`.
+    pub(super) async fn is_of_our_installation(&self, hello: &Hello, peer: &Peer) -> bool {
+        if !hello.installation.differs_from(self.installation) {
+            return true;
+        }
+        let mut reached = peer.reached_installation.subscribe();
+        let confirmed = reached.wait_for(|reached| *reached == Some(hello.installation));
+        timeout(self.config.handshake_time_max, confirmed).await.is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use raft_core::{ClusterId, Identity, Incarnation, NodeId};
+
+    use super::*;
+    use crate::hello::{Purpose, VersionRange};
+    use crate::{
+        InboundHandler, Inbox, InboxLimits, PeerAddress, TcpConfig, Transport as _, TransportEvent,
+    };
+
+    struct IgnoreEvents;
+
+    impl InboundHandler for IgnoreEvents {
+        fn deliver(&self, _: Vec<TransportEvent>) {}
+    }
+
+    fn identity(node: u64) -> Identity {
+        let (node, incarnation) = (NodeId::new(node).unwrap(), Incarnation::new(1));
+        Identity { cluster: ClusterId::new(1), peer: raft_core::Peer { node, incarnation } }
+    }
+
+    fn started(node: u64, fingerprints: [u64; 2]) -> TcpTransport {
+        let transport = TcpTransport::new(TcpConfig::default()).with_installation(fingerprints);
+        let inbox = Inbox::new(InboxLimits::default(), Arc::new(IgnoreEvents));
+        transport.start(identity(node), inbox).unwrap();
+        transport
+    }
+
+    #[tokio::test]
+    async fn a_caller_with_other_secrets_is_heard_only_if_dialing_the_member_finds_them() {
+        let (one, two) = (started(1, [5, 6]), started(2, [5, 7]));
+        let (node, address) = (identity(2).peer.node, two.local_addr().unwrap().to_string());
+        one.set_roster([(node, PeerAddress::new(address))].into());
+        let local = one.running().unwrap();
+        let peer = Arc::clone(&local.peers.read()[&node]);
+        drop(peer.reached_installation.subscribe().wait_for(Option::is_some).await);
+        let is_heard = async |fingerprints| {
+            let hello = Hello {
+                versions: VersionRange::SPOKEN,
+                identity: identity(2),
+                to: identity(1).peer.node,
+                purpose: Purpose::Requests,
+                address: String::new(),
+                application_version: 0,
+                installation: Installation(fingerprints),
+            };
+            local.is_of_our_installation(&hello, &peer).await
+        };
+        assert!(is_heard([5, 7]).await, "the member has a new secret");
+        assert!(is_heard([0, 6]).await && is_heard([0, 0]).await, "a missing setting is no other");
+        assert_eq!(tokio::join!(is_heard([5, 8]), is_heard([4, 6])), (false, false));
+    }
+}
