@@ -4,10 +4,12 @@
 //! data. If it guesses "new" and is wrong, two clusters accept writes. A member that was just
 //! restored from a backup runs the same risk, because the old cluster may still be running.
 //!
-//! The Raft node guards against this by asking the other initial members (see [`Founding`]), but it
-//! only talks to nodes with its own cluster ID. The configured IDs and the configured list of
-//! members may both be outdated. So the *host*, the code that does the I/O, also probes addresses
-//! regardless of their cluster ID, and [`Start`] decides what the responses mean.
+//! So an empty member bootstraps only if every listed member says that it's empty, nobody else has
+//! called, and there is no [other data](OtherData), such as a backup. The Raft node asks the listed
+//! members itself (see [`Founding`](crate::Founding)), but it only talks to nodes that it can let
+//! in, and the configured IDs and list may both be outdated. So the *host*, the code that does the
+//! I/O, also reports the callers that it has refused and probes them, and [`Start`] decides what
+//! that means. A host that can't probe reports only the calls.
 //!
 //! # Example
 //!
@@ -23,12 +25,13 @@
 //!
 //! # What a host does
 //!
-//! Until the node has received something from a leader, the host repeats these steps:
+//! The host starts the node without permission to bootstrap. Until the node has received something
+//! from a leader, the host repeats these steps:
 //!
 //! 1. It probes [`Start::addresses_to_probe`], and collects the responses in a [`Round`].
 //! 2. It calls [`Start::decide`] or [`Start::decide_restored`].
-//! 3. It restarts the node if [`Decision::needs_restart`] says so, and otherwise carries out the
-//!    [`Step`].
+//! 3. It restarts the node if the IDs have changed, and otherwise carries out the [`Step`]. Any
+//!    step other than [`Step::Bootstrap`] takes the node's permission away again.
 //!
 //! The decision is final. If a host knows of a reason not to bootstrap, that reason has to be an
 //! input, so that the simulator can test it. [`Step::Bootstrap`] only gives the node permission.
@@ -50,14 +53,16 @@ use core::time::Duration;
 pub use self::decision::{Decision, Obstacle, Step};
 use self::evidence::Evidence;
 pub use self::inputs::{
-    CallerData, Empty, Ids, NO_CLUSTER, NodeState, OtherData, Policy, Response, Restored, Round,
-    Settings, Token,
+    CallerData, Empty, FailedHandshake, Ids, NO_CLUSTER, NodeState, OtherData, Policy, Response,
+    Restored, Round, Settings, Token,
 };
 use self::reports::Reports;
-use crate::Founding;
 
 /// A running member dials an unresponsive peer at least once in this time.
 pub const CALL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A call that can't be returned counts for this long. A running member calls again sooner.
+pub const REFUSED_CALL_TIME: Duration = Duration::from_secs(5);
 
 /// What a starting member has learned about its peers.
 ///
@@ -72,8 +77,6 @@ pub struct Start<A> {
     reachable_since: Option<Duration>,
     /// The addresses that hold this member up, because they have data or may have data.
     suspects: BTreeSet<A>,
-    /// Whether the last round found no reason among the peers to hold back a bootstrap.
-    is_clear: bool,
 }
 
 impl<A> Default for Start<A> {
@@ -83,7 +86,6 @@ impl<A> Default for Start<A> {
             reports: Reports::default(),
             reachable_since: None,
             suspects: BTreeSet::new(),
-            is_clear: false,
         }
     }
 }
@@ -99,9 +101,15 @@ impl<A: Clone + Ord> Start<A> {
         }
     }
 
+    /// Records that the host has refused a peer, and has no means to probe it. The peer can never
+    /// say that it's empty, so it counts as one with data until it stops calling.
+    pub fn handle_refused_call(&mut self, now: Duration, address: A) {
+        self.evidence.note_refused_call(now, address);
+    }
+
     /// Records that an incoming connection failed its handshake, which hides the caller's address.
-    pub const fn handle_failed_handshake(&mut self, now: Duration) {
-        self.evidence.note_failed_handshake(now);
+    pub const fn handle_failed_handshake(&mut self, now: Duration, failure: FailedHandshake) {
+        self.evidence.note_failed_handshake(now, failure);
     }
 
     /// Returns the addresses of the peers that have called.
@@ -133,16 +141,6 @@ impl<A: Clone + Ord> Start<A> {
         addresses
     }
 
-    /// Returns the rule with which the host starts the node of an empty member, after the first
-    /// decision.
-    pub fn founding_rule(&self, policy: Policy, other_data: OtherData) -> Founding {
-        match policy {
-            Policy::Manual if self.may_bootstrap(other_data) => Founding::Majority,
-            Policy::Manual => Founding::MajorityOnRequest,
-            Policy::Automatic | Policy::JoinOnly => Founding::OnRequest,
-        }
-    }
-
     /// Lets a bootstrap go ahead only once the members of an existing cluster have had time to
     /// call. Silence proves nothing while this member can't be reached, so the time starts then.
     fn wait_for_calls(
@@ -162,32 +160,21 @@ impl<A: Clone + Ord> Start<A> {
         }
         match self.reachable_since {
             None => Step::WaitForAddress,
-            Some(since) if now < since + settings.time_for_calls() => Step::Wait,
+            Some(since) if now < since + settings.time_for_calls => Step::Wait,
             Some(_) => Step::Bootstrap,
         }
     }
 
     /// Applies the rules that can hold back any bootstrap. Every decision passes through here.
-    fn conclude(&mut self, proposal: Proposal<A>, other_data: OtherData) -> Decision<A> {
+    fn conclude(&self, proposal: Proposal<A>, other_data: OtherData) -> Decision<A> {
         let Proposal { ids, step, obstacle } = proposal;
-        let was_clear = self.is_clear;
-        self.is_clear = step == Step::Bootstrap && self.reports.allow_bootstrap();
-        let is_held_back = step == Step::Bootstrap && !self.may_bootstrap(other_data);
-        let step = if is_held_back { Step::Wait } else { step };
+        let is_clear = self.reports.allow_bootstrap() && other_data == OtherData::RuledOut;
+        let step = if step == Step::Bootstrap && !is_clear { Step::Wait } else { step };
         if step == Step::Bootstrap {
             assert!(ids.is_founder, "only an initial member bootstraps");
             assert!(obstacle.is_none(), "a member that bootstraps waits for nothing");
         }
-        Decision {
-            ids,
-            step,
-            obstacle: obstacle.or_else(|| self.reports.obstacle()),
-            revokes_permission: was_clear && !self.is_clear,
-        }
-    }
-
-    fn may_bootstrap(&self, other_data: OtherData) -> bool {
-        self.is_clear && other_data == OtherData::RuledOut
+        Decision { ids, step, obstacle: obstacle.or_else(|| self.reports.obstacle()) }
     }
 }
 

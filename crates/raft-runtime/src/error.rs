@@ -71,6 +71,12 @@ pub enum WriteError {
         /// The most recent rejection message from another member.
         reason: String,
     },
+    /// This node is still waiting to start its group, or has stopped serving because its data is
+    /// [proven wrong](crate::Raft::is_proven_wrong). The command wasn't applied.
+    NotServing {
+        /// The cause and the remedy.
+        reason: String,
+    },
     /// The node stopped. On a node with many groups, this can also mean that only this group
     /// stopped, for example because its replica moved to another node.
     Stopped {
@@ -119,6 +125,7 @@ impl WriteError {
             | Self::Overloaded
             | Self::StorageFull
             | Self::NoSession
+            | Self::NotServing { .. }
             | Self::UnreadableCommand { .. }
             | Self::Unreachable { .. }
             | Self::Refused { .. }
@@ -175,7 +182,9 @@ impl fmt::Display for WriteError {
             Self::Unreachable { reason } => {
                 write!(f, "not applied: cannot reach a node that serves the group: {reason}")
             }
-            Self::Refused { reason } => write!(f, "not applied: {reason}"),
+            Self::Refused { reason } | Self::NotServing { reason } => {
+                write!(f, "not applied: {reason}")
+            }
         }
     }
 }

@@ -141,14 +141,14 @@ mod random;
 pub mod remote;
 mod settings;
 mod shared;
+#[doc(hidden)]
+pub mod start;
 mod subjects;
 mod telemetry;
 #[cfg(feature = "serde")]
 mod typed;
 
 pub use bytes::Bytes;
-#[doc(hidden)]
-pub use raft_core::start;
 #[doc(inline)]
 pub use raft_core::{Founding, GroupId, NodeId, Outcome, RaftConfig, StateMachine};
 #[doc(hidden)]

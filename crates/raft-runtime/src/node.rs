@@ -4,3 +4,4 @@ pub(crate) mod builder;
 mod directory;
 pub(crate) mod open;
 pub(crate) mod resources;
+pub(crate) mod start;

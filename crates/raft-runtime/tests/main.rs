@@ -24,6 +24,7 @@ mod remote;
 mod sessions;
 mod snapshots;
 mod stalled_disk;
+mod starts;
 mod state_machines;
 mod topics;
 mod typed;

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use raft_net::PortCheck;
-use raft_runtime::{FileStorage, Halted, Raft, StartError, TcpTransport};
+use raft_runtime::{Halted, Raft, StartError, TcpTransport};
 use tokio::net::TcpListener;
 use tokio::task::{JoinSet, spawn_blocking};
 
@@ -90,7 +90,7 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
         let loading = spawn_blocking(move || {
             check_ports(&own)?;
             let builder = builder
-                .storage(FileStorage::open(&own.data_dir).map_err(StartError::Storage)?)
+                .storage(crate::data_dir::open_storage(&own.data_dir, || own.check_files())?)
                 .transport(TcpTransport::new(own.peers.clone()));
             replicate(adjust(builder), &own.data_dir).map_err(ServiceError::Start)
         });
@@ -125,6 +125,12 @@ impl<H: Clone + Send + Sync + 'static> Service<H> {
         let node = Node { handle, raft, monitor, backups, config };
         let mut running = Running { node: node.clone(), tasks: JoinSet::new(), admin };
         running.spawn(node.monitor.clone().watch_certificates(node.config.tls_in_use()));
+        running.spawn(crate::recovery::successor::watch(
+            node.raft.clone(),
+            node.config.raft.cluster,
+            node.config.data_dir.clone(),
+            node.config.peers.protection.clone(),
+        ));
         if let Some(listener) = monitoring {
             running.spawn(node.monitor.clone().serve(listener));
         }

@@ -15,20 +15,9 @@ pub struct Decision<A> {
     pub step: Step,
     /// What the member is waiting for, if an operator may have to act.
     pub obstacle: Option<Obstacle<A>>,
-    /// Whether the previous decision may have let the node bootstrap, and this one doesn't.
-    pub(super) revokes_permission: bool,
 }
 
 impl<A> Decision<A> {
-    /// Whether the host has to restart a node that's running under the IDs `running`. A node can
-    /// neither change its IDs nor give back its permission to bootstrap.
-    ///
-    /// If the node has heard from a leader in the meantime, the decision is outdated, and the host
-    /// leaves the node running.
-    pub fn needs_restart(&self, running: Ids) -> bool {
-        self.ids != running || self.revokes_permission
-    }
-
     /// Updates the decision after the cluster of a [`Step::Ask`] has added the member as `node`.
     /// `disk` has the same meaning as in [`Empty`](super::Empty).
     ///

@@ -49,11 +49,8 @@ impl<A: Clone + Ord> Start<A> {
             view.follow(&candidates)
         } else if !view.assumed.is_founder || view.unanswered.forbids_bootstrap(settings) {
             (view.assumed, Step::Wait)
-        } else if settings.policy == Policy::Automatic || settings.is_alone() {
-            (view.assumed, self.wait_for_calls(settings, member.node, round))
         } else {
-            // Several members need an election first, which gives an existing cluster time to call.
-            (view.assumed, Step::Bootstrap)
+            (view.assumed, self.wait_for_calls(settings, member.node, round))
         };
 
         self.suspects.clear();

@@ -11,13 +11,10 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
-use super::{CallerData, Round, Settings};
+use super::{CallerData, FailedHandshake, REFUSED_CALL_TIME, Round, Settings};
 
 /// The number of callers that a member remembers. Clusters are far smaller.
 const CALLERS_MAX: usize = 64;
-
-/// A failed handshake counts for this long. A running member calls again sooner than that.
-const FAILED_HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 
 /// What a member has seen of its peers itself.
 #[derive(Clone, Debug)]
@@ -25,9 +22,13 @@ pub(super) struct Evidence<A> {
     /// The addresses to probe besides the listed ones, with the latest word on each.
     callers: BTreeMap<A, Caller>,
     /// The peers whose last response showed data with our token but another cluster ID. The Raft
-    /// node can't talk to them, so it may take them for initial members that are merely down.
+    /// node can't talk to them, so it doesn't know about their data.
     rivals: BTreeSet<A>,
-    handshake_failed_at: Option<Duration>,
+    /// The callers that the host can't probe, with the time of each one's last call.
+    refused_at: BTreeMap<A, Duration>,
+    /// The last time of each kind of [`FailedHandshake`].
+    rejected_at: Option<Duration>,
+    unidentified_at: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +43,13 @@ enum Caller {
 
 impl<A> Default for Evidence<A> {
     fn default() -> Self {
-        Self { callers: BTreeMap::new(), rivals: BTreeSet::new(), handshake_failed_at: None }
+        Self {
+            callers: BTreeMap::new(),
+            rivals: BTreeSet::new(),
+            refused_at: BTreeMap::new(),
+            rejected_at: None,
+            unidentified_at: None,
+        }
     }
 }
 
@@ -68,8 +75,16 @@ impl<A: Clone + Ord> Evidence<A> {
         self.callers.entry(address).or_insert(Caller::OnlyNamed);
     }
 
-    pub(super) const fn note_failed_handshake(&mut self, now: Duration) {
-        self.handshake_failed_at = Some(now);
+    pub(super) fn note_refused_call(&mut self, now: Duration, address: A) {
+        self.refused_at.insert(address, now);
+        self.refused_at.retain(|_, called_at| now < *called_at + REFUSED_CALL_TIME);
+    }
+
+    pub(super) const fn note_failed_handshake(&mut self, now: Duration, failure: FailedHandshake) {
+        match failure {
+            FailedHandshake::RejectedByCaller => self.rejected_at = Some(now),
+            FailedHandshake::Unidentified => self.unidentified_at = Some(now),
+        }
     }
 
     /// Records what the callers that have responded say about their disks.
@@ -101,17 +116,21 @@ impl<A: Clone + Ord> Evidence<A> {
         let is_silent = |address: &A| !round.responses.contains_key(address);
         let mut callers = BTreeSet::new();
         for (address, caller) in &self.callers {
-            // Whether to wait for a silent initial member is up to the node's `Founding` rule.
+            // The node itself waits for a silent initial member, at any of its addresses.
             let is_listed = settings.listed.contains(address);
             if *caller == Caller::MayHaveData && is_silent(address) && !is_listed {
                 callers.insert(address.clone());
             }
         }
-        let is_recent = |failed_at: Duration| round.ended_at < failed_at + FAILED_HANDSHAKE_TIME;
+        let is_recent = |called_at: Duration| round.ended_at < called_at + REFUSED_CALL_TIME;
+        let refused = self.refused_at.iter().filter(|(_, called_at)| is_recent(**called_at));
+        callers.extend(refused.map(|(address, _)| address.clone()));
+        let is_patient = round.ended_at < settings.own_address_timeout();
+        let failed_at = self.rejected_at.max(self.unidentified_at.filter(|_| is_patient));
         Unanswered {
             callers,
             rivals: self.rivals.iter().filter(|address| is_silent(address)).cloned().collect(),
-            has_failed_handshake: self.handshake_failed_at.is_some_and(is_recent),
+            has_failed_handshake: failed_at.is_some_and(is_recent),
         }
     }
 }

@@ -38,6 +38,16 @@ pub enum Policy {
     JoinOnly,
 }
 
+impl Policy {
+    /// Returns the usual [`Settings::time_for_calls`] of a host that probes.
+    pub fn time_for_calls(self, election_timeout_max: Duration) -> Duration {
+        match self {
+            Self::Automatic => CALL_INTERVAL.max(2 * election_timeout_max),
+            Self::Manual | Self::JoinOnly => CALL_INTERVAL,
+        }
+    }
+}
+
 /// A member's configuration, which may be older than its cluster's membership.
 #[derive(Clone, Debug)]
 pub struct Settings<A> {
@@ -51,6 +61,9 @@ pub struct Settings<A> {
     pub own_addresses: BTreeSet<A>,
     /// The longest election timeout.
     pub election_timeout_max: Duration,
+    /// How long a reachable member waits for the members of an existing cluster to call. This is
+    /// the node's [bootstrap delay](crate::RaftConfig::with_bootstrap_delay), which runs meanwhile.
+    pub time_for_calls: Duration,
 }
 
 impl<A> Settings<A> {
@@ -62,14 +75,6 @@ impl<A> Settings<A> {
     /// How long after its start a member stops waiting for its own address to work.
     pub fn own_address_timeout(&self) -> Duration {
         OWN_ADDRESS_TIMEOUTS * self.election_timeout_max
-    }
-
-    /// How long a reachable member waits for the members of an existing cluster to call.
-    pub(super) fn time_for_calls(&self) -> Duration {
-        match self.policy {
-            Policy::Automatic => CALL_INTERVAL.max(2 * self.election_timeout_max),
-            Policy::Manual | Policy::JoinOnly => CALL_INTERVAL,
-        }
     }
 }
 
@@ -125,6 +130,17 @@ pub enum CallerData {
     Absent,
     /// The caller didn't say.
     Unknown,
+}
+
+/// Why the TLS handshake of an incoming connection has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailedHandshake {
+    /// The caller has checked this member's certificate and rejected it, as the members of a
+    /// cluster with another CA do. Such calls count for as long as they go on.
+    RejectedByCaller,
+    /// The caller lacks an acceptable certificate, or only one side uses TLS. A port scanner or an
+    /// application causes this too, so it counts only until [`Settings::own_address_timeout`].
+    Unidentified,
 }
 
 /// The result of probing a set of addresses once.

@@ -2,9 +2,9 @@
 //!
 //! An existing cluster may know only one of the new initial members. Suppose that `n1` loses its
 //! disk, and the operator lists it together with two new machines, `n4` and `n5`. The old cluster
-//! calls `n1`, which then refuses to bootstrap. But `n4` and `n5` are a majority, and they would go
-//! ahead as if `n1` were down. So `n1` names its *suspects*, the addresses that hold it up, in its
-//! responses, and `n4` and `n5` wait as well.
+//! calls `n1` just after `n1` has told the others that it's empty. `n1` then refuses to bootstrap,
+//! but `n4` and `n5` already have its word, and they could elect a leader without it. So `n1` names
+//! its *suspects*, the addresses that hold it up, in its responses, and `n4` and `n5` wait as well.
 //!
 //! A report can only delay a bootstrap, and never changes a member's IDs. A member doesn't pass on
 //! the reports of others, so two members can't keep each other waiting after the cause has gone.

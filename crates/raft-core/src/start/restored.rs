@@ -16,10 +16,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{
-    Decision, Ids, NodeState, Obstacle, OtherData, Policy, Proposal, Response, Restored, Round,
-    Settings, Start, Step,
+    Decision, Ids, NodeState, Obstacle, OtherData, Proposal, Response, Restored, Round, Settings,
+    Start, Step,
 };
-use crate::Founding;
 
 impl<A: Clone + Ord> Start<A> {
     /// Returns the addresses that a restored member probes in its next round.
@@ -82,17 +81,6 @@ impl<A: Clone + Ord> Start<A> {
         };
         // Backups are no objection here, because the operator has just restored one.
         self.conclude(Proposal { ids: member.ids(), step, obstacle }, OtherData::RuledOut)
-    }
-}
-
-impl Policy {
-    /// Returns the rule with which the host starts the node of a restored member.
-    pub const fn founding_rule_restored(self) -> Founding {
-        match self {
-            Self::Automatic => Founding::OnRequest,
-            // A restore usually leaves the configuration alone, even if that says to join.
-            Self::Manual | Self::JoinOnly => Founding::MajorityOnRequest,
-        }
     }
 }
 

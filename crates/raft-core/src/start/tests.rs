@@ -27,11 +27,12 @@ fn automatic() -> Settings<char> {
         listed: ['a', 'c'].into(),
         own_addresses: ['b'].into(),
         election_timeout_max: Duration::from_secs(3),
+        time_for_calls: Duration::from_secs(6),
     }
 }
 
 fn manual() -> Settings<char> {
-    Settings { policy: Policy::Manual, ..automatic() }
+    Settings { policy: Policy::Manual, time_for_calls: CALL_INTERVAL, ..automatic() }
 }
 
 fn alone(settings: Settings<char>) -> Settings<char> {
@@ -107,15 +108,16 @@ fn silence_counts_from_when_the_member_can_be_reached() {
     use Step::{Bootstrap, Wait, WaitForAddress};
     for replies in [[itself()], [('a', empty(OWN))]] {
         assert_eq!(steps(&automatic(), &replies, [10, 15, 16]), [Wait, Wait, Bootstrap]);
-        assert_eq!(steps(&manual(), &replies, [0]), [Bootstrap]);
+        assert_eq!(steps(&manual(), &replies, [0, 1]), [Wait, Bootstrap]);
     }
     assert_eq!(steps(&automatic(), &[], [179, 180, 186]), [WaitForAddress, Wait, Bootstrap]);
-    assert_eq!(steps(&manual(), &[], [0]), [Bootstrap]);
+    assert_eq!(steps(&manual(), &[], [0]), [WaitForAddress]);
 }
 
 #[test]
 fn a_single_member_waits_for_one_call_whatever_its_flags() {
-    let hasty = Settings { election_timeout_max: Duration::ZERO, ..automatic() };
+    let time_for_calls = Policy::Automatic.time_for_calls(Duration::ZERO);
+    let hasty = Settings { time_for_calls, ..automatic() };
     for settings in [alone(manual()), hasty] {
         assert_eq!(steps(&settings, &[itself()], [7, 8]), [Step::Wait, Step::Bootstrap]);
     }
@@ -125,7 +127,7 @@ fn a_single_member_waits_for_one_call_whatever_its_flags() {
 fn a_failed_call_holds_up_a_single_member() {
     let step = |settings: Settings<char>, replies: &[Reply]| {
         let mut start = reachable();
-        start.handle_failed_handshake(Duration::from_secs(999));
+        start.handle_failed_handshake(Duration::from_secs(999), FailedHandshake::RejectedByCaller);
         start.decide(&settings, BLANK, &round(999, replies)).step
     };
     assert_eq!(step(alone(automatic()), &[itself()]), Step::Wait);
@@ -222,22 +224,17 @@ fn data_outside_the_peers_and_the_policy_can_each_forbid_a_bootstrap() {
     let mut start = reachable();
     let member = Empty { other_data: OtherData::Possible, ..BLANK };
     assert_eq!(start.decide(&manual(), member, &round(60, &[])).step, Step::Wait);
-    let rule = |other_data| start.founding_rule(Policy::Manual, other_data);
-    assert_eq!(rule(OtherData::Possible), Founding::MajorityOnRequest);
-    assert_eq!(rule(OtherData::RuledOut), Founding::Majority);
-    assert_eq!(start.founding_rule(Policy::Automatic, OtherData::RuledOut), Founding::OnRequest);
 
     let join_only = Settings { policy: Policy::JoinOnly, ..manual() };
     assert_eq!(decide(&join_only, None, &[]), (joiner(0, 1), Step::Wait));
 }
 
 #[test]
-fn a_node_restarts_to_give_back_its_permission() {
+fn a_late_call_takes_the_permission_away() {
     let (mut start, settings) = (reachable(), manual());
-    assert!(!start.decide(&settings, BLANK, &round(1, &[])).needs_restart(FOUNDER));
+    assert_eq!(start.decide(&settings, BLANK, &round(1, &[])).step, Step::Bootstrap);
     start.handle_call('x', CallerData::Present);
-    assert!(start.decide(&settings, BLANK, &round(2, &[])).needs_restart(FOUNDER));
-    assert!(!start.decide(&settings, BLANK, &round(3, &[])).needs_restart(FOUNDER));
+    assert_eq!(start.decide(&settings, BLANK, &round(2, &[])).step, Step::Wait);
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! Builds a node from its configuration, storage, transport and state machine.
 //!
 //! An empty storage gets an identity and the initial membership of the configuration. If the
-//! storage has data, its membership is used, and its identity must match the configuration.
+//! storage has data, its membership is used, and its identity must match the configuration. A node
+//! whose storage is empty or restored bootstraps only when the start procedure allows it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_core::{Founding, GroupId, RaftConfig, SessionLimits, StateMachine};
+use raft_core::{Founding, GroupId, RaftConfig, RaftNode, SessionLimits, StateMachine};
 use raft_net::{InboxLimits, TcpConfig, TcpTransport, Transport};
 use raft_storage::{Applier, Observer, SnapshotCompression, Storage};
 use tokio::sync::{oneshot, watch};
@@ -22,6 +23,7 @@ use crate::handle::membership::leader_requests;
 use crate::handle::raft::Raft;
 use crate::node::open::{NewApplier, open_storage, read_log, recover};
 use crate::node::resources::{Opened, Resources, close_group, new_queue, spawn_host};
+use crate::node::start::{Check, Contents, Library, Starter, Surroundings as _};
 use crate::shared::admission::Admission;
 
 impl Raft {
@@ -48,7 +50,9 @@ impl Raft {
 ///   [`start`](Self::start).
 ///
 /// If the storage is empty, the node takes its initial members from the configuration. After that,
-/// it uses the membership in its storage.
+/// it uses the membership in its storage. An empty node bootstraps a new group only if every
+/// initial member says that it's empty too, and no other node has called. Until then,
+/// [`Raft::troubles`] says what it's waiting for.
 ///
 /// # Examples
 ///
@@ -77,6 +81,39 @@ pub struct Builder {
     transport: Option<Arc<dyn Transport>>,
     pub(crate) inbox: InboxLimits,
     snapshot_compression: SnapshotCompression,
+    check: Option<Check>,
+}
+
+/// Who runs the start procedure of a node with a single group.
+#[derive(Clone, Debug)]
+pub(crate) enum Procedure {
+    /// The runtime, which can't probe other nodes.
+    OfRuntime(Arc<Starter>),
+    /// The program, with [`Surroundings`](crate::start::Surroundings) of its own.
+    OfProgram(Arc<Starter>),
+}
+
+impl Procedure {
+    pub(crate) fn starter(&self) -> &Starter {
+        let (Self::OfRuntime(starter) | Self::OfProgram(starter)) = self;
+        starter
+    }
+}
+
+/// Leaves it to the program to [run](Starter::run) the start procedure once the node is built.
+pub fn with_starter(mut builder: Builder, starter: Arc<Starter>) -> Builder {
+    builder.settings.procedure = Some(Procedure::OfProgram(starter));
+    builder
+}
+
+/// Keeps an empty node from bootstrapping until `check` has found that no earlier group has left
+/// data behind, such as backups. The check may block. Its error tells the operator what to do.
+pub fn with_check(
+    mut builder: Builder,
+    check: impl Fn() -> Result<(), String> + Send + 'static,
+) -> Builder {
+    builder.check = Some(Check(Box::new(check)));
+    builder
 }
 
 /// The settings of a group.
@@ -99,11 +136,14 @@ pub(crate) struct GroupSettings {
     pub(crate) has_round_trips: bool,
     pub(crate) types: Option<&'static Types>,
     pub(crate) check_command: Option<CheckCommand>,
+    pub(crate) procedure: Option<Procedure>,
+    /// Whether the group needs the permission of that procedure to bootstrap.
+    pub(crate) is_held: bool,
 }
 
 impl Builder {
     pub(crate) fn new(mut config: RaftConfig) -> Self {
-        config.founding.get_or_insert(Founding::Majority);
+        config.founding.get_or_insert(Founding::Unanimous);
         let settings = GroupSettings {
             operation_timeout: Duration::from_secs(5) + 2 * config.election_timeout_max,
             timeouts_start_at: None,
@@ -118,6 +158,8 @@ impl Builder {
             has_round_trips: false,
             types: None,
             check_command: None,
+            procedure: None,
+            is_held: false,
         };
         Self {
             settings,
@@ -127,6 +169,7 @@ impl Builder {
             transport: None,
             inbox: InboxLimits::default(),
             snapshot_compression: SnapshotCompression::None,
+            check: None,
         }
     }
 
@@ -284,7 +327,13 @@ impl Builder {
         settings.has_round_trips =
             settings.config.leader_placement && transport.measure_round_trips();
         let log = read_log(&mut *storage, GroupId::ZERO, settings.types)?;
-        let recovered = recover(&opened, log, state, &settings.config)?;
+        let mut config = settings.config.clone();
+        settings.is_held = Contents::of(&log.restored) != Contents::Log;
+        if settings.is_held {
+            config.founding = Some(Founding::OnRequest);
+        }
+        let recovered = recover(&opened, log, state, &config)?;
+        let own_procedure = prepare_start(&mut settings, &recovered.node, self.check.take());
         // An application that didn't set the delay hasn't allowed for it in its timeouts either.
         settings.timeouts_start_at = default_delay
             .filter(|_| recovered.node.is_in_bootstrap_delay())
@@ -301,6 +350,11 @@ impl Builder {
         resources
             .transport
             .handle_requests(leader_requests(&resources.registry, settings.operation_timeout));
+        if let Some((starter, mut library)) = own_procedure {
+            let (raft, ids) = (raft.clone(), library.settings().ids);
+            // The procedure ends when the node stops.
+            executor.handle().spawn(async move { starter.run(&raft, ids, &mut library).await });
+        }
         Ok(Host {
             raft,
             result: run(group, resources, executor, ended, settings.operation_timeout)?,
@@ -356,6 +410,30 @@ impl Host {
     pub async fn run(self) -> Result<(), Halted> {
         self.result.await.unwrap_or(Err(Halted::Panicked("host")))
     }
+}
+
+/// Prepares the start procedure of a node that needs one, and returns it if the runtime runs it.
+fn prepare_start(
+    settings: &mut GroupSettings,
+    node: &RaftNode,
+    check: Option<Check>,
+) -> Option<(Arc<Starter>, Library)> {
+    let (config, membership) = (&settings.config, node.state().membership());
+    if !settings.is_held {
+        return None;
+    }
+    if let Some(procedure) = &settings.procedure {
+        procedure.starter().expect(node, config.cluster, check);
+        return None;
+    }
+    // A node that joins has nothing to decide.
+    if membership.is_empty() {
+        return None;
+    }
+    let starter = Arc::new(Starter::default());
+    starter.expect(node, config.cluster, check);
+    settings.procedure = Some(Procedure::OfRuntime(Arc::clone(&starter)));
+    Some((starter, Library::new(config, membership)))
 }
 
 /// Runs the only group of a node in a new thread. Unlike a group of a

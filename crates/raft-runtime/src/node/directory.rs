@@ -1,18 +1,22 @@
-//! Tells the transport what a node knows about its callers beyond the members of its groups.
+//! Tells the transport what a node knows about its callers beyond the members of its groups, and
+//! hears from it which callers it has refused.
 
 use std::sync::Arc;
 
-use raft_core::{EntryId, FatalError, NodeId, Peer, Status};
-use raft_net::Directory;
+use raft_core::start::{CallerData, FailedHandshake};
+use raft_core::{EntryId, Identity, NodeId, Status};
+use raft_net::{Directory, Refusal, RefusalCode};
 
 use crate::driver::registry::Registry;
 use crate::driver::running::Running;
+use crate::node::builder::Procedure;
 use crate::shared::input::Input;
 
 /// The groups and the catalog of the node `me`.
 pub(super) struct NodeDirectory {
     pub(super) registry: Arc<Registry>,
-    pub(super) me: Peer,
+    pub(super) me: Identity,
+    pub(super) procedure: Option<Procedure>,
 }
 
 impl Directory for NodeDirectory {
@@ -23,7 +27,7 @@ impl Directory for NodeDirectory {
     }
 
     fn is_newcomer(&self) -> bool {
-        let Self { registry, me } = self;
+        let (registry, me) = (&self.registry, self.me.peer);
         // A host accepts connections before it has loaded its groups, but after its catalog.
         if registry.knowledge.catalog.lock().has_node(me.node) {
             return false;
@@ -38,26 +42,63 @@ impl Directory for NodeDirectory {
         (registry.is_host || !groups.is_empty()) && !groups.iter().any(has_our_disk)
     }
 
-    /// Stops a sole voter that is still waiting for calls from later members.
+    fn handle_refused_caller(&self, caller: Identity, address: &str, refusal: &Refusal) {
+        match &self.procedure {
+            Some(Procedure::OfProgram(starter)) if !address.is_empty() => {
+                starter.handle_call(address.to_owned(), CallerData::Unknown);
+            }
+            Some(Procedure::OfRuntime(starter)) if !self.is_listed(caller, address) => {
+                let (node, cluster) = (caller.peer.node, caller.cluster);
+                starter.handle_refused_call(format!("{node} of cluster {cluster} at {address}"));
+            }
+            Some(Procedure::OfProgram(_) | Procedure::OfRuntime(_)) | None => {}
+        }
+        // With these codes, the caller has this node's cluster ID and takes it for its peer.
+        if matches!(refusal.code, RefusalCode::Certificate | RefusalCode::UnknownNode) {
+            self.hold_sole_voters(caller.peer.node, address, refusal);
+        }
+    }
+
+    fn handle_failed_handshake(&self, failure: FailedHandshake) {
+        if let Some(procedure) = &self.procedure {
+            procedure.starter().handle_failed_handshake(failure);
+        }
+    }
+}
+
+impl NodeDirectory {
+    /// Whether the caller is an initial member. The Raft node waits for those itself.
+    fn is_listed(&self, caller: Identity, address: &str) -> bool {
+        self.registry.running().iter().any(|group| {
+            let status = group.shared.status.borrow();
+            let member = status.membership.members().get(&caller.peer.node);
+            member.is_some_and(|it| caller.cluster == self.me.cluster || it.address == address)
+        })
+    }
+
+    /// Prolongs the wait of a sole voter that is still giving later members time to call.
     ///
     /// Such a call would show that its disk is an old copy. We can't let this caller in to find
     /// out, and we can't rule it out either. Once the voter has been elected, calls are only
-    /// refused, so that an application's certificate can't stop a running group.
-    fn handle_unknown_caller(&self, node: NodeId, address: &str, setting: &str) {
-        let Self { registry, me } = self;
-        let Some(config) = registry.knowledge.node.get().map(|local| &local.config) else { return };
+    /// refused, so that no caller can stop a running group.
+    fn hold_sole_voters(&self, node: NodeId, address: &str, refusal: &Refusal) {
+        let (registry, me) = (&self.registry, self.me.peer.node);
         // A host that knows other nodes hears of later ones through its catalog.
-        let knows_others = registry.knowledge.catalog.lock().nodes().any(|(it, _)| it != me.node);
-        if knows_others || !config.may_have_grown && config.healing.is_none() {
+        if registry.is_host && registry.knowledge.catalog.lock().nodes().any(|(it, _)| it != me) {
             return;
         }
         for group in registry.running() {
-            if waits_alone(&group.shared.status.borrow()) {
-                group.inputs.push(Input::Halted(FatalError::new(format!(
-                    "refusing to lead alone: the unknown node {node} at {address:?} calls this one \
-                     as its peer, so this disk may be an old copy; list the peers' certificate \
-                     names in {setting}, or stop that node if it was removed"
-                ))));
+            let is_held = {
+                let status = group.shared.status.borrow();
+                waits_alone(&status) && !status.membership.members().contains_key(&node)
+            };
+            if is_held {
+                group.inputs.push(Input::RefusedCall(format!(
+                    "waiting to lead alone: the unknown node {node} at {address} is calling, so \
+                     this disk may be an old copy; stop that node if it was removed, or let it in: \
+                     {}",
+                    refusal.sentence
+                )));
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::driver::apply::{Application, ApplySettings};
 use crate::driver::comparisons::Comparisons;
 use crate::driver::disk_thread::Disk;
 use crate::driver::executor::Executor;
-use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, PlacementFeed, Watch};
+use crate::driver::group_loop::{GroupLoop, LogGrowth, Newcomer, Permission, PlacementFeed, Watch};
 use crate::driver::knowledge::LocalNode;
 use crate::driver::log_limit::LogLimit;
 use crate::driver::log_reader::{LogReader, Pages};
@@ -88,12 +88,16 @@ impl Resources {
         transport: Arc<dyn Transport>,
         registry: Arc<Registry>,
         inbox: InboxLimits,
-        GroupSettings { config, operation_timeout, .. }: &GroupSettings,
+        GroupSettings { config, operation_timeout, procedure, .. }: &GroupSettings,
     ) -> Result<(Self, Executor), StartError> {
         let system = |error: io::Error| StartError::System(error.to_string());
         registry.knowledge.read(&*storage)?;
         let inbox = Inbox::new(inbox, Arc::clone(&registry) as _);
-        let directory = NodeDirectory { registry: Arc::clone(&registry), me: opened.identity.peer };
+        let directory = NodeDirectory {
+            registry: Arc::clone(&registry),
+            me: opened.identity,
+            procedure: procedure.clone(),
+        };
         transport.set_directory(Arc::new(directory));
         let executor = Executor::new(transport.home()).map_err(system)?;
         executor
@@ -197,6 +201,7 @@ impl Resources {
             log_growth: log_growth.filter(|_| !self.registry.is_host),
             pause: None,
             watch,
+            permission: Permission::new(settings.config.founding, settings.is_held),
             placement: settings.has_round_trips.then(|| Box::new(PlacementFeed::new(clock.now()))),
             panic: None,
             running: Arc::clone(&running),
@@ -236,7 +241,6 @@ impl Resources {
             types: settings.types,
             check_command: settings.check_command,
             stored_types: self.registry.knowledge.share_types(stored_types.into()),
-            allows_downgrade: settings.config.allows_downgrade(),
             upgrade: UpgradeGuard::default(),
         })
     }
@@ -346,9 +350,10 @@ fn share(
         stages,
         late_heartbeats: AtomicU64::new(0),
         refusal: Mutex::default(),
-        troubles: Mutex::new(node.troubles()),
+        troubles: Mutex::default(),
         health: Health::default(),
     };
+    shared.replace_troubles(node.troubles());
     (Arc::new(shared), status)
 }
 

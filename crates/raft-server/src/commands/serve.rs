@@ -17,12 +17,12 @@ use std::future::Future;
 use std::sync::Arc;
 
 use raft_runtime::remote::connections_for_clients;
-use raft_runtime::start::OtherData;
+use raft_runtime::start::{CALL_INTERVAL, Contents, with_check, with_starter};
 use raft_runtime::{
-    Disk as _, FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember, NodeId,
-    Raft, RaftConfig, RealDisk, SnapshotPolicy, StartError, Storage as _,
+    Builder, Disk as _, FileStorage, Founding, Halted, Host, Keyring, Limits, Member as RaftMember,
+    NodeId, Raft, RaftConfig, RealDisk, SnapshotPolicy, StartError, Storage as _,
 };
-use raft_service::backups::driver::{self, Exit, FirstStart, Peers, Scheduler, back_up};
+use raft_service::backups::driver::{self, Exit, Peers, Scheduler, back_up};
 use raft_service::open_files::raise_limit;
 use raft_service::systemd::notify;
 use tokio::sync::{Semaphore, watch};
@@ -39,14 +39,13 @@ use crate::auth::{Passwords, Tokens, Users};
 use crate::commands::guard;
 use crate::commands::huge_pages::Loading;
 use crate::commands::progress::Progress;
-use crate::config::{ClusterState, Config, ETCD_VERSION, PRODUCT_VERSION};
+use crate::config::{Config, ETCD_VERSION, PRODUCT_VERSION};
 use crate::frontend::accept::{ClientListener, DRAIN_TIME_MAX, accept};
 use crate::frontend::handshake::{ClientPort, Scope};
 use crate::frontend::listener::Listener;
 use crate::frontend::worker_pool::WorkerPool;
 use crate::member::backups;
 use crate::member::corruption_check::compare_data;
-use crate::member::fitness::{Fitness, Reason};
 use crate::member::freshness::{CatchUp, follow_cluster};
 use crate::member::incremental_snapshots;
 use crate::member::isolation::{isolation_for, track_isolation};
@@ -58,12 +57,11 @@ use crate::member::outsiders::call_outsiders;
 use crate::member::readiness::announce_when_ready;
 use crate::member::self_join::{Doorkeeper, ask_until_led};
 use crate::member::slow_disk::{DiskWatch, watch_disk_speed};
-use crate::member::start::Starter;
 use crate::member::state_machine::{Machine, uses_reserve};
 use crate::member::survey::Process;
 use crate::member::values::{self, ValueFiles};
 use crate::member::writes::OVERLAP_VERSION;
-use crate::member::{Member, remembered, switch_to_files, transport, trouble};
+use crate::member::{Member, remembered, start, switch_to_files, transport, trouble};
 use crate::store::auto_compaction::{compact_periodically, compact_to_fit};
 use crate::store::proposer::Proposer;
 use crate::store::quota::Quota;
@@ -82,7 +80,7 @@ use crate::telemetry::rejected_clients::Refusals;
 pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
     open_outputs(&config.log_outputs, config.log_rotation).map_err(ServeError::Log)?;
     log_warnings(&config);
-    let (mut stop, mut starter) = (std::pin::pin!(stop), Starter::new());
+    let (mut stop, process) = (std::pin::pin!(stop), Process::new());
     let files_max = raise_limit();
     let own = config.clone();
     let preparing = spawn_blocking(move || prepare::prepare(&own));
@@ -90,7 +88,7 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
         prepared = preparing => Some(prepared.map_err(ServeError::Task)??),
         () = &mut stop => return Ok(()),
     };
-    while Box::pin(run_node(config.clone(), &mut undo, files_max, &mut starter, &mut stop)).await?
+    while Box::pin(run_node(config.clone(), &mut undo, files_max, &process, &mut stop)).await?
         == End::StartAgain
     {}
     Ok(())
@@ -108,7 +106,7 @@ async fn run_node(
     mut config: Config,
     undo: &mut Option<Undo>,
     files_max: u64,
-    starter: &mut Starter,
+    process: &Arc<Process>,
     mut stop: impl Future<Output = ()> + Unpin,
 ) -> Result<End, ServeError> {
     let opened = storage::open_storage(&config)?;
@@ -116,31 +114,27 @@ async fn run_node(
     let keyring = keyring.map_err(ServeError::Keyring)?;
     let backups = config.backups.as_ref().map(|it| backups::open(it, &config.data_dir));
     let backups = backups.transpose().map_err(ServeError::Backups)?.map(Arc::new);
-    let Identified { storage, identity, is_empty, is_restored } = tokio::select! {
+    let Identified { storage, identity, contents } = tokio::select! {
         biased;
-        found = identify(&mut config, starter, opened) => found?,
+        found = identify(&mut config, process, opened) => found?,
         () = &mut stop => return Ok(End::Stopped),
     };
+    let is_empty = contents == Contents::Empty;
     let is_nested = is_empty && is_near_other_data(&config, identity).await?;
-    let checks_backups = is_empty && config.healing.is_some() && !is_nested;
-    let to_check = backups.clone().filter(|_| checks_backups);
-    let other_data = || {
-        let may_have_backups =
-            to_check.as_ref().is_some_and(|backups| backups.first_start() != FirstStart::Allowed);
-        if is_nested || may_have_backups { OtherData::Possible } else { OtherData::RuledOut }
-    };
-    let (disk, process) = (storage.identity(), Arc::clone(&starter.process));
+    let disk = storage.identity();
     log_start(&config, identity);
     let mut raft = raft_config(&config, identity);
-    if is_restored {
-        raft = raft.with_founding(Starter::founding_rule_restored(&config));
-    } else if is_empty {
-        raft = raft.with_founding(starter.founding_rule(&config, other_data()));
+    if contents != Contents::Log {
+        raft.bootstrap_delay = Some(start::time_for_calls(&config));
     }
+    let builder = with_starter(Raft::builder(raft), Arc::clone(&process.starter));
+    let scheduler = backups.clone();
+    let builder = with_check(builder, move || check_other_data(is_nested, scheduler.as_deref()));
     storage::protect(&config, is_empty)?;
     let loading = Loading::begin();
     let progress = Progress::begin(|text| tracing::info!("loading the store: {text}"));
-    let (member, host) = start_node(config, storage, (identity, raft), backups, process)?;
+    let (member, host) =
+        start_node(config, storage, (identity, builder), backups, Arc::clone(process))?;
     drop(progress);
     if let Some(undo) = undo.take() {
         undo.keep();
@@ -148,17 +142,7 @@ async fn run_node(
     record_start(&member.config)?;
     tokio::spawn(loading.until_replayed(member.raft.clone()));
     let mut acceptors = accept_clients(&member, keyring.as_ref(), files_max).await?;
-    let mut background = spawn_background_tasks(&member, to_check.is_some());
-    if !is_empty && !is_restored {
-        *starter.process.objection.lock() = None;
-    }
-    let watch_start = async {
-        if is_restored {
-            starter.watch_restored(&member).await;
-            return Ok(());
-        }
-        starter.watch(&member, identity, other_data).await
-    };
+    let mut background = spawn_background_tasks(&member);
     let ended = tokio::select! {
         () = stop => Ok(End::Stopped),
         halted = host.run() => halted.map(|()| End::Stopped).map_err(|halted| match halted {
@@ -167,7 +151,7 @@ async fn run_node(
                 ServeError::Halted(halted)
             }
         }),
-        watched = watch_start, if is_empty || is_restored => {
+        watched = start::watch(&member, identity) => {
             watched.map(|()| End::StartAgain).map_err(ServeError::Join)
         }
         Err(error) = follow_move(&member) => Err(ServeError::Join(error)),
@@ -177,6 +161,20 @@ async fn run_node(
     background.abort_all();
     stop_node(&member, acceptors, ended.as_ref().ok().copied()).await;
     ended
+}
+
+/// Fails unless it's certain that no earlier cluster has left data other than on a peer.
+fn check_other_data(is_nested: bool, backups: Option<&Scheduler>) -> Result<(), String> {
+    if is_nested {
+        return Err(
+            "this member is refusing to bootstrap because it found another data directory \
+                    that may hold its data (see the startup log for the path); correct --data-dir"
+                .to_owned(),
+        );
+    }
+    backups.map_or(Ok(()), |backups| {
+        backups.check_before_bootstrap(|location| format!("run raftd restore {location}"))
+    })
 }
 
 /// Stores what the next start has to know about this one.
@@ -235,15 +233,9 @@ async fn accept_clients(
 }
 
 /// Starts the background tasks of a member. They end when the set is dropped.
-fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> JoinSet<()> {
+fn spawn_background_tasks(member: &Arc<Member>) -> JoinSet<()> {
     let mut background = JoinSet::new();
     background.spawn(back_up(Arc::clone(member)));
-    if let Some(backups) = member.continuous_backups.clone().filter(|_| looks_for_backups) {
-        let own = Arc::clone(member);
-        background.spawn(async move {
-            backups.look_before_bootstrap(&*own, own.config.election_timeout).await;
-        });
-    }
     if member.config.compacts_to_fit {
         let own = Arc::clone(member);
         background.spawn(async move {
@@ -253,6 +245,12 @@ fn spawn_background_tasks(member: &Arc<Member>, looks_for_backups: bool) -> Join
     background.spawn(ask_until_led(Arc::clone(member)));
     background.spawn(call_outsiders(Arc::clone(member)));
     background.spawn(follow_cluster(Arc::clone(member)));
+    background.spawn(raft_service::recovery::successor::watch(
+        member.raft.clone(),
+        member.raft_cluster,
+        member.config.data_dir.clone(),
+        member.config.ports.peers.clone(),
+    ));
     background.spawn(track_isolation(Arc::clone(member)));
     background.spawn(trouble::log_troubles(Arc::clone(member)));
     background.spawn(crate::member::view::share_view(Arc::clone(member)));
@@ -374,7 +372,7 @@ fn machine_for(
 fn start_node(
     config: Config,
     storage: FileStorage,
-    (identity, raft): (MemberIdentity, RaftConfig),
+    (identity, builder): (MemberIdentity, Builder),
     continuous_backups: Option<Arc<Scheduler>>,
     process: Arc<Process>,
 ) -> Result<(Arc<Member>, Host), ServeError> {
@@ -386,7 +384,7 @@ fn start_node(
     let (handover, gives_blobs) = (machine.handover.clone(), Arc::clone(&machine.gives_blobs));
     let shared = (Arc::clone(&doorkeeper), Arc::clone(&process));
     let transport = transport::transport(&config, announced.clone(), shared.0, shared.1);
-    let host = Raft::builder(raft)
+    let host = builder
         .storage(storage)
         .state_machine(machine)
         .transport(transport)
@@ -401,10 +399,9 @@ fn start_node(
     let raft = host.handle();
     metrics.count_after(raft.commit_index());
     let corrupt = Marker::read(&config.data_dir, marker::CORRUPT);
-    let fitness = Fitness::default();
-    fitness.set(&raft, Reason::Corrupt, corrupt.is_set());
     let isolation = Arc::new(isolation_for(&config));
-    let log = Proposer { raft: raft.clone(), metrics: Arc::clone(&metrics), isolation };
+    let gate = Arc::default();
+    let log = Proposer { raft: raft.clone(), metrics: Arc::clone(&metrics), isolation, gate };
     let users = Users {
         log: log.clone(),
         store: store.clone(),
@@ -431,7 +428,6 @@ fn start_node(
         turns: Turns::of_member(),
         handover,
         corrupt,
-        fitness,
         disk_watch: DiskWatch::default(),
         mirror,
         renewals_at_leader: Semaphore::new(RENEWALS_AT_LEADER_MAX),
@@ -466,45 +462,20 @@ pub(crate) fn raft_config(config: &Config, identity: MemberIdentity) -> RaftConf
         keep_entries: config.snapshot_catchup_entries,
         ..SnapshotPolicy::default()
     };
-    let raft = if identity.is_founder {
+    let mut raft = if identity.is_founder {
         RaftConfig::new(identity.member.get(), Vec::new()).with_members(members.collect())
     } else {
         RaftConfig::join(identity.member.get())
     };
-    // A member that was told to join may have the initial members from an earlier start.
-    let founding = match config.initial_cluster_state {
-        ClusterState::New => Founding::Majority,
-        ClusterState::Auto | ClusterState::Existing => Founding::Unanimous,
-    };
-    let mut raft =
-        if config.allows_downgrade { raft.allowing_downgrade_without_history() } else { raft };
-    // `Starter` has its own wait for calls, which also covers callers with other cluster IDs.
-    raft.bootstrap_delay = Some(std::time::Duration::ZERO);
+    // A sole voter that restarts waits this long for the calls of members that joined later.
+    raft.bootstrap_delay = Some(CALL_INTERVAL.max(2 * config.election_timeout));
     raft.healing = config.healing;
     raft.leader_placement = config.places_leader;
-    // The first member may list only itself for ever, as with kubeadm.
-    raft.may_have_grown = config.initial_cluster.len() > 1
-        || config.initial_advertise_peer_urls.iter().any(|url| !url.is_local());
     raft.with_cluster_id(identity.cluster)
-        .with_founding(founding)
+        .with_founding(Founding::Unanimous)
         .with_heartbeat_interval(config.heartbeat_interval)
         .with_election_timeout(config.election_timeout, 2 * config.election_timeout)
         .with_preferred_leaders(config.preferred_leaders.iter().map(|id| id.get()).collect())
         .with_snapshots(snapshots)
         .with_limits(limits)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_single_member_waits_for_calls_if_other_machines_can_have_joined_it() {
-        let waits = |host| {
-            let flag = format!("--initial-advertise-peer-urls=http://{host}:2380");
-            let config = Config::parse(&[flag], &[]).unwrap();
-            raft_config(&config, MemberIdentity::of_flags(&config)).may_have_grown
-        };
-        assert_eq!(["localhost", "10.0.0.1"].map(waits), [false, true]);
-    }
 }

@@ -3,18 +3,16 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raft_api::prost::Message as _;
-use raft_runtime::start::Start;
+use raft_runtime::start::Starter;
 use raft_runtime::{Identity, NodeId, probe, request_as_guest};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::join::PROBE_TIME_MAX;
 use super::self_join::{Answer, NOT_RUNNING, lookup_request};
-use crate::clock;
 use crate::config::Config;
 
 /// What a process keeps while its node starts again under other ids.
@@ -22,11 +20,8 @@ use crate::config::Config;
 pub(crate) struct Process {
     /// A random number, by which the process knows its own answers.
     pub(super) number: u64,
-    began: Instant,
-    /// What the startup decision has learned. The transport adds callers as they connect.
-    pub(super) start: Mutex<Start<String>>,
-    /// Why this empty member bootstraps no cluster, if its survey is the reason.
-    pub(crate) objection: Mutex<Option<String>>,
+    /// What the start procedure has learned.
+    pub(crate) starter: Arc<Starter>,
     /// The addresses at which members were found that aren't at their recorded ones.
     pub(super) moved: Mutex<BTreeMap<NodeId, Vec<String>>>,
 }
@@ -34,23 +29,7 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn new() -> Arc<Self> {
         let number = RandomState::new().hash_one(()) | 1;
-        Arc::new(Self {
-            number,
-            began: clock::now(),
-            start: Mutex::default(),
-            objection: Mutex::default(),
-            moved: Mutex::default(),
-        })
-    }
-
-    /// The time since the process started, which is the clock of the startup decision.
-    pub(super) fn age(&self) -> Duration {
-        self.began.elapsed()
-    }
-
-    /// The addresses that keep this empty or restored member from bootstrapping.
-    pub(super) fn suspects(&self) -> Vec<String> {
-        self.start.lock().suspects().iter().cloned().collect()
+        Arc::new(Self { number, starter: Arc::default(), moved: Mutex::default() })
     }
 }
 

@@ -3,23 +3,19 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_archive::Tail;
-use raft_runtime::{Builder, EntryId, Founding, Halted, Raft, RaftConfig, Trouble};
+use raft_runtime::start::with_check;
+use raft_runtime::{Builder, Halted, Raft, RaftConfig, Trouble};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
-use super::driver::{self, Exit, FirstStart, Peers, Scheduler};
+use super::driver::{self, Exit, Peers, Scheduler};
 use super::node::{Node, Recorder};
 use super::restore::check_complete;
 use super::series::KnownSeries;
 use super::{BackupConfig, BackupStatus};
 use crate::metrics::{Counter, Exposition};
-
-/// How often an empty node looks for backups while it waits for a leader.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The backups of a node that hasn't started yet. The [module](super) has an example.
 #[derive(Debug)]
@@ -28,8 +24,6 @@ pub struct BackupPlan {
     application: String,
     scheduler: Option<Arc<Scheduler>>,
     series: KnownSeries,
-    /// Whether [`builder`](Self::builder) has made the node wait for our permission to bootstrap.
-    holds_bootstrap: bool,
 }
 
 /// The running backups of a node. Clones share them, and they stop when the last clone is dropped.
@@ -67,7 +61,6 @@ impl BackupPlan {
             application: application.to_owned(),
             scheduler: backups.map(open).transpose()?.map(Arc::new),
             series: KnownSeries::load(data_dir, config.cluster),
-            holds_bootstrap: false,
         })
     }
 
@@ -75,39 +68,26 @@ impl BackupPlan {
     ///
     /// The node reports its entries to the backups, and if it's empty, it bootstraps a group only
     /// when the backup location is empty too. Otherwise, a group that lost all of its disks would
-    /// start over without its data, and its clients wouldn't notice. If you use
-    /// [`Founding::OnRequest`] or [`Founding::MajorityOnRequest`], that decision stays with you.
+    /// start over without its data, and its clients wouldn't notice.
     pub fn builder(&mut self, config: RaftConfig) -> Builder {
-        let Some(scheduler) = &self.scheduler else { return Raft::builder(config) };
-        let recorder = Arc::new(Recorder(scheduler.tail().clone()));
-        Raft::builder(self.hold_bootstrap(config)).observer(recorder)
-    }
-
-    fn hold_bootstrap(&mut self, config: RaftConfig) -> RaftConfig {
-        let may_bootstrap = config.initial_members().contains_key(&config.node_id());
-        if !may_bootstrap {
-            return config;
-        }
-        let waiting = match config.founding {
-            None | Some(Founding::Majority) => Founding::MajorityOnRequest,
-            Some(Founding::Unanimous) => Founding::OnRequest,
-            Some(_) => return config,
-        };
-        self.holds_bootstrap = true;
-        config.with_founding(waiting)
+        let Some(scheduler) = self.scheduler.clone() else { return Raft::builder(config) };
+        let builder = Raft::builder(config).observer(Arc::new(Recorder(scheduler.tail().clone())));
+        let application = self.application.clone();
+        with_check(builder, move || {
+            scheduler.check_before_bootstrap(|location| {
+                format!("run {application} restore {location} on every initial member")
+            })
+        })
     }
 
     /// Starts the backups of the running node, as tasks of the current tokio runtime.
     pub fn start(self, raft: &Raft) -> Backups {
-        let Self { application, scheduler, series, holds_bootstrap } = self;
+        let Self { application, scheduler, series } = self;
         let (raft, peers) = (raft.clone(), Peers::default());
         let node = Arc::new(Node { application, raft, scheduler, peers, series });
         let (mut routine, mut reports) = (JoinSet::new(), JoinSet::new());
         reports.spawn(Arc::clone(&node).serve_reports());
         routine.spawn(driver::back_up(Arc::clone(&node)));
-        if let Some(scheduler) = node.scheduler.clone().filter(|_| holds_bootstrap) {
-            routine.spawn(permit_bootstrap(Arc::clone(&node), scheduler));
-        }
         Backups { node, routine: Arc::new(routine.into()), _reports: Arc::new(reports) }
     }
 }
@@ -118,9 +98,12 @@ impl Backups {
         BackupStatus::of(&*self.node)
     }
 
-    /// Returns why this empty node doesn't bootstrap a group, if the backups are the reason.
+    /// Returns what keeps this node from starting its group, such as existing backups.
     pub fn objection(&self) -> Option<String> {
-        objection(&self.node.raft, self.node.scheduler.as_ref()?)
+        self.node.raft.troubles().into_iter().find_map(|trouble| {
+            let Trouble::StartBlocked { reason } = trouble else { return None };
+            Some(reason)
+        })
     }
 
     /// Adds the metrics of the backups. They have `raftd`'s names, so the same alerts apply.
@@ -173,44 +156,6 @@ impl Backups {
     }
 }
 
-/// Returns the scheduler's objection if the node is waiting to bootstrap. A node that knows of a
-/// peer with data wouldn't bootstrap anyway, and it must be readmitted instead of restored.
-fn objection(raft: &Raft, scheduler: &Scheduler) -> Option<String> {
-    let is_waiting = |trouble: &Trouble| matches!(trouble, Trouble::WaitingForFounders { .. });
-    match scheduler.first_start() {
-        FirstStart::Refused(objection) if raft.troubles().iter().any(is_waiting) => Some(objection),
-        FirstStart::Refused(_) | FirstStart::Unknown | FirstStart::Allowed => None,
-    }
-}
-
 async fn was_removed(raft: &Raft) -> bool {
     raft.stop_reason().is_some() && matches!(raft.stopped().await, Err(Halted::Removed))
-}
-
-/// Lets the node bootstrap once it's clear that this can't abandon the data of an earlier group.
-async fn permit_bootstrap(node: Arc<Node>, scheduler: Arc<Scheduler>) {
-    // A restored node has data, so the existing backups are expected.
-    if node.raft.status_now().await.is_some_and(|status| status.last != EntryId::ZERO) {
-        return node.raft.allow_founding();
-    }
-    let log_objections = async {
-        let mut logged = None;
-        loop {
-            sleep(LOOK_INTERVAL).await;
-            let current = objection(&node.raft, &scheduler);
-            if let Some(objection) = &current
-                && current != logged
-            {
-                tracing::error!("{objection}");
-                logged = current;
-            }
-        }
-    };
-    tokio::select! {
-        () = scheduler.look_before_bootstrap(&*node, LOOK_INTERVAL) => {}
-        () = log_objections => {}
-    }
-    if scheduler.first_start() == FirstStart::Allowed {
-        node.raft.allow_founding();
-    }
 }

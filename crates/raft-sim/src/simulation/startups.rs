@@ -2,7 +2,8 @@
 //!
 //! `pasts.rs` runs the startup decision with real Raft nodes, but only with one policy and on a
 //! network that mostly works. This simulation leaves Raft out, so that it can afford to vary every
-//! input of [`raft_core::start`]. A node here is just its IDs and its permission to bootstrap.
+//! input of [`raft_core::start`]. A node here is just its IDs and its permission to bootstrap. Most
+//! hosts probe their peers, as `raftd` does, and the others only hear calls, as the library does.
 //!
 //! For example, one run starts three empty members next to two members of an old cluster, which
 //! knows only the first of the three. For 20 s, links fail, processes restart, and certificates
@@ -18,9 +19,9 @@ mod scenario;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft_core::Founding;
 use raft_core::start::{
-    CallerData, Decision, Empty, Ids, NodeState, Response, Round, Start, Step, Token,
+    CallerData, Decision, Empty, FailedHandshake, Ids, NodeState, Response, Round, Start, Step,
+    Token,
 };
 
 use self::checks::Shown;
@@ -65,6 +66,8 @@ enum Fault {
     Unreachable(Address),
     /// This starting member has certificates that the old members don't accept, and vice versa.
     Certificates(Address),
+    /// A port scanner keeps connecting to this starting member. This fault outlasts the storm.
+    Scanner(Address),
     /// This starting member's probes take long.
     Slow(Address),
 }
@@ -129,7 +132,7 @@ impl World {
         while self.now < RUN_TIME {
             self.now += TICK;
             if self.now >= STORM_TIME {
-                self.faults.clear();
+                self.faults.retain(|fault| matches!(fault, Fault::Scanner(_)));
             } else if self.choices.chance(SITE, 300_000) {
                 self.inject_fault();
             }
@@ -145,12 +148,13 @@ impl World {
         let starters: Vec<Address> = self.scenario.starters().collect();
         let all = [&starters[..], &OLD_ADDRESSES[..]].concat();
         let (starter, any) = (*self.choices.pick(SITE, &starters), *self.choices.pick(SITE, &all));
-        let fault = match self.choices.choose(SITE, 7) {
+        let fault = match self.choices.choose(SITE, 8) {
             0 | 1 => Fault::Cut { from: starter, to: any },
             2 => Fault::Cut { from: any, to: starter },
             3 => Fault::Unreachable(any),
             4 => Fault::Certificates(starter),
             5 => Fault::Slow(starter),
+            6 => Fault::Scanner(starter),
             _ => {
                 let (began_at, round_started_at) = (self.now, self.now);
                 self.processes[starter] =
@@ -183,6 +187,11 @@ impl World {
             return;
         }
         let age = self.age(starter);
+        if self.faults.contains(&Fault::Scanner(starter)) {
+            let process = &mut self.processes[starter];
+            process.start.handle_failed_handshake(age, FailedHandshake::Unidentified);
+            process.shown.note_unidentified_call(self.now);
+        }
         for caller in OLD_ADDRESSES {
             let Some(cluster) = self.scenario.living_cluster_at(self.now, caller) else { continue };
             if !cluster.voters.contains(&starter) || !self.connects(caller, starter) {
@@ -190,8 +199,11 @@ impl World {
             }
             let process = &mut self.processes[starter];
             if self.faults.contains(&Fault::Certificates(starter)) {
-                process.start.handle_failed_handshake(age);
+                process.start.handle_failed_handshake(age, FailedHandshake::RejectedByCaller);
                 process.shown.note_failed_handshake(self.now);
+            } else if !self.scenario.can_probe {
+                process.start.handle_refused_call(age, caller);
+                process.shown.note_refused_call(self.now);
             } else {
                 process.start.handle_call(caller, cluster.caller_data);
                 process.shown.note_call(caller);
@@ -260,7 +272,7 @@ impl World {
         };
         let started_at = process.round_started_at.saturating_sub(process.began_at);
         let mut responses = BTreeMap::new();
-        for address in addresses {
+        for address in addresses.into_iter().filter(|_| self.scenario.can_probe) {
             let Some(response) = self.response(starter, address) else { continue };
             responses.insert(address, response);
             if let Some(peer) = self.processes.get_mut(address) {
@@ -295,18 +307,12 @@ impl World {
 
     /// Does what a host does with a decision.
     fn carry_out(&mut self, starter: Address, decision: &Decision<Address>) {
-        let (policy, other_data) = (self.scenario.policy, self.scenario.other_data(self.now));
         let process = &mut self.processes[starter];
         match &mut process.node {
-            Some(node) if decision.needs_restart(node.ids) => process.node = None,
-            Some(node) => node.may_bootstrap |= decision.step == Step::Bootstrap,
+            Some(node) if decision.ids != node.ids => process.node = None,
+            Some(node) => node.may_bootstrap = decision.step == Step::Bootstrap,
             None => {
-                let rule = match self.scenario.disks {
-                    Disks::Empty => process.start.founding_rule(policy, other_data),
-                    Disks::Restored => policy.founding_rule_restored(),
-                };
-                let may_bootstrap = matches!(rule, Founding::Majority | Founding::Unanimous);
-                process.node = Some(Node { ids: decision.ids, may_bootstrap });
+                process.node = Some(Node { ids: decision.ids, may_bootstrap: false });
                 if !decision.ids.is_founder {
                     self.joined.insert(starter, decision.ids);
                 }
@@ -340,7 +346,6 @@ mod tests {
             "Some(SilentCluster",
             "Some(FailedHandshakes",
             "Some(Report",
-            "revokes_permission: true",
         ];
         for seed in seeds() {
             let mut world = World::new(&Choices::random(seed));

@@ -2,9 +2,11 @@
 
 use super::*;
 
-/// Whether a member with the manual policy bootstraps after this round.
+/// Whether a member with the manual policy and no wait for calls bootstraps after this round.
 fn bootstraps(start: &mut Start<char>, round: &Round<char>) -> bool {
-    start.decide(&manual(), BLANK, round).step == Step::Bootstrap
+    let settings = Settings { time_for_calls: Duration::ZERO, ..manual() };
+    let member = Empty { node: NodeState::Running, ..BLANK };
+    start.decide(&settings, member, round).step == Step::Bootstrap
 }
 
 fn reporting(reporter: char, suspect: char) -> [Reply; 1] {
@@ -41,9 +43,28 @@ fn a_silent_peer_is_awaited_if_it_had_data_with_our_token_under_another_cluster_
 #[test]
 fn a_failed_call_is_forgotten_when_no_other_follows() {
     let mut start = reachable();
-    start.handle_failed_handshake(Duration::from_secs(10));
+    start.handle_failed_handshake(Duration::from_secs(10), FailedHandshake::Unidentified);
     let obstacle = |now| start.decide(&alone(manual()), BLANK, &round(now, &[])).obstacle;
     assert_eq!([14, 15].map(obstacle), [Some(Obstacle::FailedHandshakes), None]);
+}
+
+#[test]
+fn a_port_scanner_holds_up_a_start_only_for_a_while() {
+    let step = |failure, now| {
+        let mut start = reachable();
+        start.handle_failed_handshake(Duration::from_secs(now), failure);
+        start.decide(&alone(manual()), BLANK, &round(now, &[])).step
+    };
+    assert_eq!(step(FailedHandshake::Unidentified, 179), Step::Wait);
+    assert_eq!(step(FailedHandshake::Unidentified, 180), Step::Bootstrap);
+    assert_eq!(step(FailedHandshake::RejectedByCaller, 180), Step::Wait);
+}
+
+#[test]
+fn a_caller_that_cannot_be_probed_is_awaited_until_it_stops_calling() {
+    let start = &mut Start::default();
+    start.handle_refused_call(Duration::from_secs(10), 'x');
+    assert_eq!([14, 15].map(|now| bootstraps(start, &round(now, &[]))), [false, true]);
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn an_objection_names_only_what_holds_the_member_up() {
     let obstacle = |addresses, failed_at: Option<Duration>, replies: &[Reply]| {
         let mut start = Start::default();
         if let Some(now) = failed_at {
-            start.handle_failed_handshake(now);
+            start.handle_failed_handshake(now, FailedHandshake::Unidentified);
         }
         start.decide_restored(&automatic(), &restored(addresses), &round(0, replies)).obstacle
     };

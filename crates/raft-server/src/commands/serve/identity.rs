@@ -1,6 +1,7 @@
 //! Gives the data directory its ids at a start, and watches that it stays that of this member.
 
-use raft_runtime::{EntryId, FileStorage, Identity, Restored, StartError, Storage as _};
+use raft_runtime::start::Contents;
+use raft_runtime::{FileStorage, Identity, Restored, StartError, Storage as _};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -12,27 +13,25 @@ use crate::member::clones::{must_be_original, must_have_its_name};
 use crate::member::discovery::discover;
 use crate::member::join::{MemberIdentity, newest_membership};
 use crate::member::remembered::{self, NAME};
-use crate::member::start::Starter;
-use crate::member::{Member, marker};
+use crate::member::survey::Process;
+use crate::member::{Member, marker, start};
 
 /// A storage that is blank or has these ids.
 pub(super) struct Identified {
     pub(super) storage: FileStorage,
     pub(super) identity: MemberIdentity,
-    /// Whether it has nothing from a leader, so that the ids may still change.
-    pub(super) is_empty: bool,
-    /// Whether it was restored, and has had no leader since.
-    pub(super) is_restored: bool,
+    /// Only the ids of an empty one may still change.
+    pub(super) contents: Contents,
 }
 
 /// Finds the ids of this member and its cluster, and for an empty disk the initial members.
 pub(super) async fn identify(
     config: &mut Config,
-    starter: &mut Starter,
+    process: &Process,
     (mut storage, restored): (FileStorage, Restored),
 ) -> Result<Identified, ServeError> {
-    let is_empty = restored.last.max(restored.floor()) == EntryId::ZERO;
-    if let Some(disk) = storage.identity().filter(|_| !is_empty) {
+    let contents = Contents::of(&restored);
+    if let Some(disk) = storage.identity().filter(|_| contents != Contents::Empty) {
         for problem in &config.first_start_problems {
             tracing::info!(
                 "ignoring a problem with the bootstrap flags, because this member already has \
@@ -41,7 +40,7 @@ pub(super) async fn identify(
         }
         let membership = newest_membership(&restored);
         if let Some(membership) = membership {
-            let original = must_be_original(config, &starter.process, disk, membership).await;
+            let original = must_be_original(config, process, disk, membership).await;
             original.map_err(ServeError::Join)?;
         }
         remembered::fill_in_names(config, membership);
@@ -56,8 +55,7 @@ pub(super) async fn identify(
         // This comes last, because the guards above must see where the flags place this member.
         let recorded = membership.and_then(|known| known.members().get(&disk.peer.node));
         remembered::fill_in_address(config, recorded.map(|member| &member.address[..]));
-        let is_restored = newest_membership(&restored).is_some_and(|it| it.id() == EntryId::ZERO);
-        return Ok(Identified { storage, identity, is_empty, is_restored });
+        return Ok(Identified { storage, identity, contents });
     }
     // A member that has joined its cluster, but has received nothing yet, is past its first start.
     if !config.data_dir.join(marker::JOINED).exists() {
@@ -72,7 +70,7 @@ pub(super) async fn identify(
     });
     // Ids that came from earlier flags bind no member.
     let binding = disk.filter(|_| config.data_dir.join(marker::JOINED).exists());
-    let identity = starter.identify(config, binding).await.map_err(ServeError::Join)?;
+    let identity = start::identify(config, process, binding).await.map_err(ServeError::Join)?;
     if disk.is_some_and(|disk| (disk.member, disk.cluster) != (identity.member, identity.cluster)) {
         let path = config.data_dir.display().to_string();
         storage.disown().map_err(|error| ServeError::Storage { path, source: Box::new(error) })?;
@@ -81,7 +79,7 @@ pub(super) async fn identify(
     marker::remove_all(&config.data_dir)
         .and_then(|()| marker::write(&config.data_dir, marker::JOINED, !identity.is_founder))
         .map_err(|error| ServeError::Start(Box::new(StartError::System(error.to_string()))))?;
-    Ok(Identified { storage, identity, is_empty, is_restored: false })
+    Ok(Identified { storage, identity, contents })
 }
 
 /// Returns when the data directory has gone, or turns out to be a copy of a member that runs.

@@ -138,9 +138,9 @@ pub(super) const ROWS: &[Row] = &[
         "initial-cluster-state",
         "new",
         "new",
-        "How a member starts when it has no data. 'new' bootstraps a cluster once a majority of \
-         the initial members are up. 'auto' waits for all initial members, and also turns on \
-         automatic healing. 'existing' joins a running cluster after 'raftctl member add'. See \
+        "How a member starts when it has no data. 'new' bootstraps a cluster once all initial \
+         members are up. 'auto' also joins an existing cluster by itself, and turns on automatic \
+         healing. 'existing' joins a running cluster after 'raftctl member add'. See \
          docs/concepts/member-identity.md#bootstrap.",
     ),
     works(
@@ -357,37 +357,19 @@ pub(super) const ROWS: &[Row] = &[
         "8589934592",
         "Storage quota for keys, values, and their history, in bytes, or -1 for no limit.",
     ),
-    switch(
-        Group::Store,
-        "initial-corrupt-check",
-        "After startup, check for corruption by comparing this member's data with the other \
-         members' data.",
-    ),
     time(
         Group::Store,
         "corrupt-check-time",
-        "0",
-        "1h",
-        "How often members compare their data to detect corruption, or 0 to turn this check off.",
-    ),
-    switch(
-        Group::Store,
-        "compact-hash-check-enabled",
-        "Compare the members' data at the interval set by --compact-hash-check-time.",
-    ),
-    time(
-        Group::Store,
-        "compact-hash-check-time",
-        "1m",
-        "1m",
-        "How often members compare their data when --compact-hash-check-enabled is set.",
+        "30s",
+        "10s",
+        "How often members compare their data. Longer times and 0 mean the default. A large store \
+         is compared less often, so that hashing takes at most 1% of a CPU core.",
     ),
     Row {
         flag: Flag { name: "feature-gates", kind: Kind::List, example: "InitialCorruptCheck=true" },
         default: "",
-        help: "Comma-separated etcd feature gates. 'InitialCorruptCheck=true' is the same as \
-               --initial-corrupt-check, and 'CompactHashCheck=true' is the same as \
-               --compact-hash-check-enabled.",
+        help: "Comma-separated etcd feature gates. They change nothing, and a gate that asks for \
+               other behavior causes a warning.",
         group: Group::Store,
         support: Support::Works,
     },

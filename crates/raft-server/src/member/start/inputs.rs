@@ -4,14 +4,14 @@
 //! with only its IDs, and this module presents it as a peer that has data and an unknown token.
 
 use raft_runtime::NodeId;
-use raft_runtime::start::{Ids, Policy, Response, Restored, Settings, Token};
+use raft_runtime::start::{Ids, Policy, Response, Settings, Token};
 
 use crate::config::{ClusterState, Config};
 use crate::member::join::{MemberIdentity, other_addresses};
 use crate::member::survey::{Peer, Process};
-use crate::member::{Member, transport};
+use crate::member::transport;
 
-pub(super) const fn policy(config: &Config) -> Policy {
+const fn policy(config: &Config) -> Policy {
     match config.initial_cluster_state {
         ClusterState::Auto => Policy::Automatic,
         ClusterState::New => Policy::Manual,
@@ -21,23 +21,15 @@ pub(super) const fn policy(config: &Config) -> Policy {
 
 pub(super) fn settings(config: &Config) -> Settings<String> {
     let own_addresses = transport::addresses(&config.initial_advertise_peer_urls);
+    let election_timeout_max = 2 * config.election_timeout;
     Settings {
         ids: MemberIdentity::of_flags(config).into(),
         policy: policy(config),
         listed: other_addresses(config).into_iter().map(|(_name, address)| address).collect(),
         own_addresses: own_addresses.into_iter().collect(),
-        election_timeout_max: 2 * config.election_timeout,
+        election_timeout_max,
+        time_for_calls: policy(config).time_for_calls(election_timeout_max),
     }
-}
-
-/// Describes a member that hasn't had a leader since its restore, so that its membership is still
-/// the one that the restore wrote.
-pub(super) async fn restored(member: &Member) -> Restored<String> {
-    let membership = member.raft.membership().await;
-    let members = (membership.members().iter())
-        .map(|(node, known)| (*node, String::from_utf8_lossy(&known.address).into_owned()))
-        .collect();
-    Restored { cluster: member.raft_cluster, node: member.raft.id(), members }
 }
 
 /// Translates a peer's response to a member that runs under the ID `own`.

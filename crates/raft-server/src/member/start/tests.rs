@@ -1,7 +1,7 @@
 //! The inputs and messages of the startup decision. `raft-core` tests the decision itself.
 
 use raft_runtime::ClusterId;
-use raft_runtime::start::{Obstacle, Token};
+use raft_runtime::start::Token;
 
 use super::*;
 use crate::member::fixtures::*;
@@ -46,21 +46,8 @@ fn an_objection_names_what_the_member_waits_for() {
 #[tokio::test]
 async fn existing_looks_for_its_cluster_unless_the_disk_has_learned_its_ids() {
     for (disk, looks) in [(ids(0, false), true), (ids(9, false), false)] {
-        let found = Starter::new().identify(&config("existing", ALONE), Some(disk.into())).await;
+        let found = identify(&config("existing", ALONE), &Process::new(), Some(disk.into())).await;
         assert_eq!(found, if looks { Err(JoinError::Alone) } else { Ok(disk.into()) });
-    }
-}
-
-#[tokio::test]
-async fn a_single_member_begins_to_wait_once_it_listens() {
-    for (state, node, step) in [
-        ("new", NodeState::NotStarted, Step::WaitForAddress),
-        ("new", NodeState::Running, Step::Wait),
-        ("auto", NodeState::NotStarted, Step::WaitForAddress),
-    ] {
-        let (mut starter, config) = (Starter::new(), config(state, ALONE));
-        let decision = starter.decide(&config, None, node, || OtherData::RuledOut).await;
-        assert_eq!(decision.unwrap().step, step);
     }
 }
 
@@ -69,12 +56,6 @@ fn the_data_of_a_later_member_proves_a_cluster_and_that_of_an_initial_one_does_n
     let config = config("auto", TWO);
     let proves = |id| proves_cluster(&config, &Trouble::NotAdmitted { holder: node(id) });
     assert_eq!([7, config.initial_member_ids()["a"].get()].map(proves), [true, false]);
-}
-
-#[test]
-fn a_member_surveys_twice_in_an_election_timeout() {
-    let config = Config { election_timeout: Duration::from_millis(200), ..config("new", TWO) };
-    assert_eq!(pause(&config), Duration::from_millis(100));
 }
 
 #[tokio::test]
@@ -91,15 +72,15 @@ async fn only_a_member_that_has_joined_keeps_addresses_and_it_keeps_them_while_i
 
 #[tokio::test]
 async fn peers_hear_of_a_new_caller_at_once_and_for_as_long_as_it_holds_the_member_up() {
-    let (mut starter, caller) = (Starter::new(), free_address());
-    let process = Arc::clone(&starter.process);
-    let empty = "127.0.0.1:0".to_owned();
-    process.start.lock().handle_call(empty.clone(), CallerData::Absent);
-    process.start.lock().handle_call(empty, CallerData::Unknown);
-    process.start.lock().handle_call(caller.clone(), CallerData::Unknown);
-    assert_eq!(process.suspects(), [&*caller]);
+    let (process, caller) = (Process::new(), free_address());
+    let (starter, empty) = (&process.starter, "127.0.0.1:0".to_owned());
+    starter.handle_call(empty.clone(), CallerData::Absent);
+    starter.handle_call(empty, CallerData::Unknown);
+    starter.handle_call(caller.clone(), CallerData::Unknown);
+    assert_eq!(starter.suspects(), [&*caller]);
     let config = config("new", ALONE);
-    starter.decide(&config, None, NodeState::Running, || OtherData::RuledOut).await.unwrap();
-    assert_eq!(process.suspects(), [caller]);
-    assert!(starter.logged.is_empty(), "only a member that looks for a cluster logs the errors");
+    let mut peers = Peers::new(&config, &process);
+    starter.identify(&mut peers, None).await.unwrap();
+    assert_eq!(starter.suspects(), [caller]);
+    assert!(peers.logged.is_empty(), "only a member that looks for a cluster logs the errors");
 }

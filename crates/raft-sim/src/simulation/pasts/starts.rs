@@ -14,10 +14,10 @@ use raft_core::start::{
     Settings, Start, Step, Token,
 };
 use raft_core::{
-    Change, ChangeRequest, ClusterId, EntryId, Member, NodeId, Promotion, RaftConfig, Ticket,
+    Change, ChangeRequest, ClusterId, EntryId, Founding, Member, NodeId, Promotion, RaftConfig,
+    Ticket,
 };
 
-use crate::disk::Crash;
 use crate::oracle::Check;
 use crate::simulation::Simulation;
 use crate::simulation::event::Event;
@@ -58,12 +58,14 @@ impl Simulation {
         let (node, own) = (self.machines[machine].id, &self.machines[machine].installation);
         // Like `raftd`, derive the cluster ID from the list of initial members.
         let cluster = ClusterId::new(u128::from(own.has_moved) << 8 | u128::from(own.listed));
+        let election_timeout_max = Duration::from_nanos(self.parameters.election_max_ns());
         Settings {
             ids: Ids { cluster, node, is_founder: node.get() <= own.listed },
             policy: POLICY,
             listed: (0..self.machines.len()).filter(|other| self.names(machine, *other)).collect(),
             own_addresses: [machine].into(),
-            election_timeout_max: Duration::from_nanos(self.parameters.election_max_ns()),
+            election_timeout_max,
+            time_for_calls: POLICY.time_for_calls(election_timeout_max),
         }
     }
 
@@ -96,13 +98,12 @@ impl Simulation {
         if disk.last == EntryId::ZERO {
             let nodes = (1..=own.listed).filter_map(NodeId::new);
             let members = nodes.map(|node| (node, Member::default())).collect();
-            let rule = own.start.founding_rule(POLICY, OtherData::RuledOut);
-            return config.with_members(members).with_founding(rule);
+            return config.with_members(members).with_founding(Founding::OnRequest);
         }
         let of_snapshot = disk.snapshot.as_ref().map(|snapshot| &snapshot.membership);
         let newest = disk.memberships.last().or(of_snapshot);
         if newest.is_some_and(|membership| membership.id() == EntryId::ZERO) {
-            return config.with_founding(POLICY.founding_rule_restored());
+            return config.with_founding(Founding::OnRequest);
         }
         config
     }
@@ -158,13 +159,11 @@ impl Simulation {
         }
         let (decision, round) = self.decide(machine, NodeState::Running);
         let running = self.machines[machine].installation.ids.expect("a running node has IDs");
-        if decision.needs_restart(running) {
+        if decision.ids != running {
             self.restart_node(machine, decision.ids);
             return Ok(());
         }
-        if decision.step == Step::Bootstrap {
-            self.with_raft(machine, |raft, _| raft.allow_founding())?;
-        }
+        self.pass_permission(machine, decision.step)?;
         // A member also asks its own cluster if that has dropped it, as `raftd` does.
         let asked = if let Step::Ask(cluster) = decision.step { cluster } else { running.cluster };
         self.ask_to_be_added(machine, asked, &round)
@@ -189,24 +188,24 @@ impl Simulation {
         let round = self.probe(machine, addresses);
         let own = &mut self.machines[machine].installation;
         let decision = own.start.decide_restored(&settings, &member, &round);
-        if decision.needs_restart(member.ids()) {
-            self.restart_node(machine, decision.ids);
-        } else if decision.step == Step::Bootstrap {
-            self.with_raft(machine, |raft, _| raft.allow_founding())?;
-        }
-        Ok(())
+        self.pass_permission(machine, decision.step)
     }
 
-    /// Starts a new node in the same process, with a blank disk if an empty member's IDs change.
+    /// Gives the node its permission to bootstrap, or takes it away.
+    fn pass_permission(&mut self, machine: usize, step: Step) -> Check {
+        if step == Step::Bootstrap {
+            self.with_raft(machine, |raft, _| raft.allow_founding())
+        } else {
+            self.with_raft(machine, |raft, _| raft.revoke_founding())
+        }
+    }
+
+    /// Starts a new node in the same process, with other IDs and a blank disk.
     fn restart_node(&mut self, machine: usize, ids: Ids) {
         let node = self.machines[machine].id;
         self.record(|| What::Client { node, text: format!("starts again with {ids:?}") });
-        if self.has_data(machine) || self.machines[machine].installation.ids == Some(ids) {
-            self.crash(machine, Crash::Process, "gives back its permission to bootstrap");
-        } else {
-            self.replace_disk(machine);
-            self.machines[machine].installation.ids = Some(ids);
-        }
+        self.replace_disk(machine);
+        self.machines[machine].installation.ids = Some(ids);
         self.machines[machine].installation.is_restarting = true;
         self.push(self.now, Event::Start { machine, life: self.machines[machine].life });
     }

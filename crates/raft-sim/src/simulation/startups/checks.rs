@@ -28,6 +28,10 @@ pub(super) struct Shown {
     /// The old members whose last response showed data.
     with_data: BTreeSet<Address>,
     handshake_failed_at: Option<Duration>,
+    /// When a connection last failed that may have come from a port scanner.
+    unidentified_at: Option<Duration>,
+    /// When an old member last called, if the host can't probe it.
+    refused_at: Option<Duration>,
     /// Since when the process has had reason to believe that it can be called.
     reachable_since: Option<Duration>,
     rounds: u64,
@@ -42,6 +46,14 @@ pub(super) struct Shown {
 impl Shown {
     pub(super) fn note_call(&mut self, caller: Address) {
         self.callers.insert(caller);
+    }
+
+    pub(super) const fn note_refused_call(&mut self, now: Duration) {
+        self.refused_at = Some(now);
+    }
+
+    pub(super) const fn note_unidentified_call(&mut self, now: Duration) {
+        self.unidentified_at = Some(now);
     }
 
     pub(super) const fn note_failed_handshake(&mut self, now: Duration) {
@@ -200,6 +212,13 @@ impl World {
         if scenario.is_alone() && is_within(5, shown.handshake_failed_at) {
             return Some("a caller has failed its handshake");
         }
+        let is_patient = round.ended_at < 60 * ELECTION_TIMEOUT_MAX;
+        if scenario.is_alone() && is_patient && is_within(5, shown.unidentified_at) {
+            return Some("an unidentified caller may be an old member");
+        }
+        if is_within(5, shown.refused_at) {
+            return Some("an old member that it can't probe is calling");
+        }
         if !shown.warned_by.is_empty() || is_within(2, shown.warned_at) {
             return Some("another initial member has been shown an old cluster");
         }
@@ -208,7 +227,6 @@ impl World {
         }
         let time_for_calls = match scenario.policy {
             Policy::Automatic => 2 * ELECTION_TIMEOUT_MAX,
-            Policy::Manual if is_empty && !scenario.is_alone() => return None,
             Policy::Manual | Policy::JoinOnly => Duration::from_millis(500),
         };
         let has_waited = shown.reachable_since.is_some_and(|at| self.now >= at + time_for_calls);
@@ -227,6 +245,7 @@ impl World {
             return Err(format!("{starter} doesn't bootstrap, although nothing stands in the way"));
         }
         if let [cluster] = &self.scenario.clusters[..]
+            && self.scenario.can_probe
             && let Some(id) = cluster.id_of(starter)
         {
             let is_ours = self.scenario.disks == Disks::Empty && cluster.token == Token::Same;
@@ -241,6 +260,12 @@ impl World {
     fn must_bootstrap(&self) -> bool {
         let scenario = &self.scenario;
         let mut living = scenario.clusters.iter().filter(|cluster| cluster.has_data(self.now));
+        // A host that can't probe waits for every cluster that calls, however harmless it is.
+        let is_calling =
+            |cluster: &OldCluster| scenario.starters().any(|it| cluster.voters.contains(&it));
+        if !scenario.can_probe && living.clone().any(is_calling) {
+            return false;
+        }
         match scenario.disks {
             // A version that's too old to compare tokens doesn't name its voters either.
             Disks::Restored => {

@@ -41,6 +41,8 @@ pub(super) enum Disks {
 pub(super) struct Scenario {
     pub(super) disks: Disks,
     pub(super) policy: Policy,
+    /// Whether the host can probe. The library's can't, and always has the manual policy.
+    pub(super) can_probe: bool,
     starter_count: usize,
     /// Whether the starting members are in their own list of initial members.
     pub(super) are_founders: bool,
@@ -95,9 +97,11 @@ impl Scenario {
             });
         }
         let other_data_times = [Duration::ZERO, Duration::ZERO, STORM_TIME / 4, Duration::MAX];
+        let policy = *choices.pick(SITE, &[Automatic, Automatic, Manual, Manual, Manual, JoinOnly]);
         Self {
             disks: *choices.pick(SITE, &[Disks::Empty, Disks::Empty, Disks::Restored]),
-            policy: *choices.pick(SITE, &[Automatic, Automatic, Manual, Manual, JoinOnly]),
+            policy,
+            can_probe: policy != Manual || !choices.chance(SITE, 330_000),
             starter_count,
             are_founders: !choices.chance(SITE, 100_000),
             listed_old: *choices.pick(SITE, &[None, Some(OLD_ADDRESSES[0])]),
@@ -119,6 +123,7 @@ impl Scenario {
             listed: others.chain(self.listed_old).collect(),
             own_addresses: [starter].into(),
             election_timeout_max: ELECTION_TIMEOUT_MAX,
+            time_for_calls: self.policy.time_for_calls(ELECTION_TIMEOUT_MAX),
         }
     }
 
