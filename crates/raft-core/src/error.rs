@@ -6,6 +6,9 @@ use core::fmt;
 
 use crate::{NodeId, RestoreError};
 
+const STOPPED: &str =
+    "this node stopped serving because its copy is proven wrong; its troubles name the remedy";
+
 /// Whether a failed operation took effect, which tells you whether it's safe to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -52,6 +55,8 @@ pub enum ProposeError {
         /// The node that takes over leadership.
         to: NodeId,
     },
+    /// This replica's copy is [proven wrong](crate::Trouble::stops_serving).
+    Stopped,
 }
 
 impl ProposeError {
@@ -71,6 +76,7 @@ impl fmt::Display for ProposeError {
             Self::Transferring { to } => {
                 write!(f, "a leadership transfer to {to} is in progress")
             }
+            Self::Stopped => f.write_str(STOPPED),
             Self::NotACommand => f.write_str("not a command: only commands can be proposed"),
             Self::TooLarge { bytes, max } => {
                 write!(
@@ -108,6 +114,8 @@ pub enum ReadError {
         /// The maximum number of waiting reads.
         max: usize,
     },
+    /// This replica's copy is [proven wrong](crate::Trouble::stops_serving).
+    Stopped,
 }
 
 impl ReadError {
@@ -124,6 +132,7 @@ impl fmt::Display for ReadError {
             Self::LeaseDisabled => f.write_str(
                 "lease reads are disabled; enable them with RaftConfig::with_lease_reads",
             ),
+            Self::Stopped => f.write_str(STOPPED),
             Self::LeaderChanged => f.write_str("the leader changed before the read was confirmed"),
             Self::Overloaded { max } => {
                 write!(f, "{max} reads are already waiting (waiting_reads_max); try again later")

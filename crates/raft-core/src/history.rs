@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use crate::{EntryId, HistoryId, Term};
+use crate::{EntryId, HistoryId, Index, Term};
 
 /// A log's lineage, which tells apart logs that use the same terms and indexes for different
 /// entries.
@@ -32,6 +32,23 @@ pub(crate) struct Leadership {
     pub(crate) first: EntryId,
     /// A random number, which differs if a term is used twice.
     pub(crate) nonce: u32,
+}
+
+/// Where two logs of one lineage part: the index at which each has its first leader that the other
+/// lacks, or `NEVER`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Parting {
+    pub(crate) ours: Index,
+    pub(crate) theirs: Index,
+}
+
+impl Parting {
+    const NEVER: Index = Index::new(u64::MAX);
+
+    /// The logs agree before this index. If both have an entry there, the entries differ.
+    pub(crate) fn index(self) -> Index {
+        self.ours.min(self.theirs)
+    }
 }
 
 impl History {
@@ -87,6 +104,17 @@ impl History {
             || other.lacks(committed)
     }
 
+    /// Where the logs part. Returns `None` if they remember no common leader.
+    pub(crate) fn parting_from(&self, other: &Self) -> Option<Parting> {
+        let is_shared = |ours: &&Leadership| other.leaderships.contains(ours);
+        let shared = self.leaderships.iter().rfind(is_shared).filter(|_| self.id == other.id)?;
+        let next = |history: &Self| {
+            let later = history.leaderships.iter().find(|it| it.first > shared.first);
+            later.map_or(Parting::NEVER, |leadership| leadership.first.index)
+        };
+        Some(Parting { ours: next(self), theirs: next(other) })
+    }
+
     /// Whether the two histories have different leaders in this term.
     pub(crate) fn differs_in(&self, other: &Self, term: Term) -> bool {
         let leader = |of: &Self| of.leaderships.iter().copied().find(|it| it.first.term == term);
@@ -108,7 +136,6 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Index;
 
     fn id(index: u64, term: u64) -> EntryId {
         EntryId::new(Term::new(term), Index::new(index))

@@ -7,24 +7,28 @@
 //! * `founding.rs`: an empty initial member asks before it begins a log.
 //! * `leader.rs`: a follower compares its log with that of a leader before it takes entries.
 //! * `witnesses.rs`: what the commits of its peers demand of a replica.
+//! * `proofs.rs`: a report proves that the log has lost writes, or is of a second cluster.
+//! * `verdict.rs`: a copy that is proven wrong stops serving until an operator decides.
 //! * `reach.rs`: which voters a replica can count on.
 //! * `removal.rs`: a replica finds out that it was removed.
 //! * `trouble.rs`: what the operator has to know.
 //! * `note.rs`: what a replica must remember about itself.
 //! * `peer_view.rs`: what it knows of its peers.
-//! * `version_0_1.rs`: peers that send no report, and groups without a history.
+//! * `without_lineage.rs`: plain Raft, and how such a group gets a history.
 
 mod founding;
 mod leader;
 mod note;
 mod peer_view;
+mod proofs;
 mod reach;
 mod removal;
 pub(crate) mod report;
 #[cfg(test)]
 mod tests;
 mod trouble;
-mod version_0_1;
+mod verdict;
+mod without_lineage;
 mod witnesses;
 
 use alloc::collections::BTreeSet;
@@ -33,10 +37,11 @@ use alloc::vec::Vec;
 
 pub use self::founding::Founding;
 pub use self::trouble::{Extent, Trouble};
+pub(crate) use self::verdict::{Findings, Verdict};
 
 use self::founding::Founder;
 use self::note::ReplicaNote;
-use self::peer_view::{Emptiness, PeerView, Relation, Source};
+use self::peer_view::{Emptiness, PeerView, Relation};
 use self::removal::Removal;
 use self::report::{Nonce, Offer, Report};
 use crate::membership::Standing;
@@ -55,6 +60,8 @@ pub(crate) struct Replica {
     /// Whether the disk has a term but nothing else, which shows that this node was in the group
     /// before.
     has_returned: bool,
+    /// Whether this process started without a log.
+    started_empty: bool,
     /// Whether the note has changed since it was last handed to a write.
     is_note_due: bool,
     /// The nonce of this process. A report that repeats it was made after the process started.
@@ -64,8 +71,8 @@ pub(crate) struct Replica {
     readmitted_by: Option<EntryId>,
     known: NodeMap<PeerView>,
     asked_at: NodeMap<Time>,
-    /// Peers that are known to have data although they sent no report: a peer of version 0.1 showed
-    /// a term or entries, or a leader refused the handshake.
+    /// Peers that are known to have data although they sent no report: a candidate showed entries,
+    /// or a leader refused the handshake.
     showed_data: BTreeSet<NodeId>,
     /// The latest sign of a leader that `heard_leader` doesn't cover, or else the start of the
     /// process. It only delays a health condition, and no election depends on it.
@@ -73,7 +80,7 @@ pub(crate) struct Replica {
     /// When this replica last asked all of its peers.
     inquired_at: Option<Time>,
     /// When this replica next asks the foreign or diverged peers, which an operator may have
-    /// repaired.
+    /// repaired, or all peers while its log is proven wrong.
     recheck_at: Option<Time>,
     founder: Founder,
     removal: Removal,
@@ -101,12 +108,8 @@ pub(crate) enum Admission {
 struct FollowedLeader {
     leader: Peer,
     term: Term,
-    /// `None` for a leader of version 0.1, which sends no report.
-    epoch: Option<Epoch>,
+    epoch: Epoch,
 }
-
-/// The number of election timeouts after which a foreign or diverged peer is asked again.
-const RECHECK_TIMEOUTS: u32 = 2;
 
 /// Reports of nodes outside the membership are forgotten beyond this number of peers.
 const KNOWN_MAX: usize = 128;
@@ -115,8 +118,11 @@ impl Replica {
     pub(crate) fn new(restored: &Restored, nonce: Nonce, now: Time) -> Self {
         let note = restored.created.as_ref();
         let is_empty = note.is_none() && restored.last == EntryId::ZERO;
+        let note = note.map(ReplicaNote::decode).unwrap_or_default();
         Self {
-            note: note.map(ReplicaNote::decode).unwrap_or_default(),
+            recheck_at: note.findings.log.map(|_| now),
+            note,
+            started_empty: restored.last == EntryId::ZERO,
             has_returned: is_empty && restored.hard_state.term > Term::ZERO,
             is_note_due: false,
             nonce,
@@ -127,7 +133,6 @@ impl Replica {
             showed_data: BTreeSet::new(),
             leader_seen_at: now,
             inquired_at: None,
-            recheck_at: None,
             founder: Founder::new(now),
             removal: Removal::default(),
         }
@@ -181,7 +186,7 @@ impl Replica {
 }
 
 impl ServerState {
-    /// Whether this replica compares histories. Otherwise it behaves as version 0.1 did.
+    /// Whether this replica compares histories. Otherwise it runs plain Raft.
     pub(crate) fn compares_histories(&self) -> bool {
         self.config.founding.is_some() || self.history().is_some()
     }
@@ -189,7 +194,7 @@ impl ServerState {
     /// Whether this node, as a leader, gives its group a history.
     pub(crate) fn accepts_history(&self) -> bool {
         let config = &self.config;
-        config.founding.is_some() && config.record_incarnations && !config.allows_downgrade
+        config.founding.is_some() && config.record_incarnations
     }
 
     fn history(&self) -> Option<&Arc<History>> {
@@ -280,12 +285,15 @@ impl ServerState {
     }
 
     /// Asks the foreign and diverged peers for new reports. Followers do not talk to each other, so
-    /// a follower would otherwise report the trouble even after it was repaired.
+    /// a follower would otherwise report the trouble even after it was repaired. A stopped replica
+    /// asks all peers, which spreads its verdict and brings it the operator's decision.
     #[cold]
     fn recheck(&mut self, out: &mut Outbox) {
         let mut peers = self.peers();
-        peers.retain(|peer| self.replica.known.get(peer).is_some_and(PeerView::has_other_data));
-        let next = self.now.after(RECHECK_TIMEOUTS * self.config.election_timeout_max);
+        if !self.has_wrong_log() {
+            peers.retain(|peer| self.replica.known.get(peer).is_some_and(PeerView::has_other_data));
+        }
+        let next = self.now.after(self.config.election_timeout_max);
         self.replica.recheck_at = (!peers.is_empty()).then_some(next);
         for peer in peers {
             self.ask_for_report(out, peer);
@@ -320,7 +328,7 @@ impl ServerState {
 
     /// Whether the last report of this disk shows nothing that an operator would want to keep.
     pub(crate) fn may_readmit(&self, disk: Peer) -> bool {
-        self.replica.known_of(disk).is_some_and(|it| it.accepts_history() && !it.has_other_data())
+        self.replica.known_of(disk).is_some_and(|it| it.accepts_history && !it.has_other_data())
     }
 
     /// The settings of healing that a peer has reported.
@@ -379,13 +387,15 @@ impl ServerState {
             },
             healing: self.config.healing,
             placement: self.placement.news(self.now),
+            is_led: self.is_led(),
+            verdict: self.replica.note.findings.log,
         };
         let epoch = offer.map_or(Epoch::ZERO, |(epoch, _)| epoch);
         self.send_termless(out, to, epoch, report.into_body(nonce));
     }
 
     /// Sends a request or a report with term zero, so that it cannot depose a leader of another
-    /// history or of an earlier version.
+    /// history.
     fn send_termless(&self, out: &mut Outbox, to: NodeId, epoch: Epoch, body: Body) {
         out.message(Message { from: self.me, to, term: Term::ZERO, epoch, body });
     }
@@ -422,6 +432,7 @@ impl ServerState {
             self.ask_for_report(out, from.node);
         }
         if !may_take || self.replica.has_diverged() {
+            self.weigh(out, from, report);
             return false;
         }
         if leads {
@@ -433,6 +444,7 @@ impl ServerState {
         } else if relation == Relation::Forked && self.must_yield_to(report, leads) {
             self.diverge(out, from.node);
         }
+        self.weigh(out, from, report);
         leads && !is_contradicted && self.consider_leader(out, from, epoch, is_answer, report)
     }
 
@@ -446,7 +458,9 @@ impl ServerState {
         let before = self.replica.known_of(from);
         // A report that nobody asked for says nothing about which peers respond, so the last answer
         // of the same process still holds.
-        let answer = before.filter(|view| !is_answer && view.process() == Some(report.nonce));
+        let of_process = before.filter(|view| view.process == report.nonce);
+        let answer = of_process.filter(|_| !is_answer);
+        let led_since = of_process.and_then(|view| view.led_since).unwrap_or(self.now);
         let emptiness = if !report.is_at_origin {
             Emptiness::None
         } else if is_answer || before.is_some_and(PeerView::is_proven_empty) {
@@ -460,17 +474,15 @@ impl ServerState {
             term: report.term,
             extent: Extent::new(report.membership.history(), report.committed, report.last),
             records: report.membership.recorded(self.me.node),
-            is_current: is_answer
-                || before.is_some_and(|it| it.is_current && it.process() == Some(report.nonce)),
+            is_current: is_answer || of_process.is_some_and(|view| view.is_current),
             emptiness,
             relation,
-            source: Source::Report {
-                process: report.nonce,
-                accepts_history: report.accepts_history,
-                objects_to_founding: report.objects_to_founding,
-                counts_on_me: report.membership.is_voter(self.me.node),
-                lacks_quorum: report.lacks_quorum,
-            },
+            process: report.nonce,
+            accepts_history: report.accepts_history,
+            objects_to_founding: report.objects_to_founding,
+            counts_on_me: report.membership.is_voter(self.me.node),
+            lacks_quorum: report.lacks_quorum,
+            led_since: report.is_led.then_some(led_since),
             answered_at: if is_answer {
                 Some(self.now)
             } else {

@@ -8,10 +8,11 @@
 //!         32 removed when the joint membership ends, 64 readmitted then), incarnation u128 if
 //!         flag 4, the node it replaces varint if flag 16, the next incarnation u128 if flag 64,
 //!         address length varint, address
-//! flags   u8 (1 history, 2 restates, 4 went back, 8 diverged)
+//! flags   u8 (1 history, 2 restates, 4 went back, 8 diverged, 16 verdict, 32 wrong state)
 //! history if flag 1: id u128, since, seconds varint, count varint, then each leader: its first
 //!         entry, nonce u32
 //! restates if flag 2: the entry of the last change
+//! verdict if flag 16: fork varint, witness varint, accepted varint
 //! ```
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::fields::{put_id, take_id};
 use super::{CodecError, Reader, put_varint};
 use crate::history::Leadership;
+use crate::identity::{Findings, Verdict};
 use crate::membership::Standing;
 use crate::{
     EntryId, History, HistoryId, Incarnation, Index, Member, Membership, NodeId, Promotion,
@@ -37,6 +39,10 @@ const HAS_HISTORY: u8 = 1;
 const RESTATES: u8 = 2;
 const WENT_BACK: u8 = 4;
 const DIVERGED: u8 = 8;
+
+/// Release 0.4 refuses these two, so it can't be used to serve a copy that is proven wrong.
+const HAS_VERDICT: u8 = 16;
+const WRONG_STATE: u8 = 32;
 
 /// Encodes a membership.
 pub fn encode_membership(membership: &Membership) -> Bytes {
@@ -63,7 +69,9 @@ pub(crate) fn put_membership(membership: &Membership, out: &mut BytesMut) {
     let flags = flag(membership.history.is_some(), HAS_HISTORY)
         | flag(membership.restates.is_some(), RESTATES)
         | flag(membership.standing == Standing::SetBack, WENT_BACK)
-        | flag(membership.standing == Standing::Diverged, DIVERGED);
+        | flag(membership.standing == Standing::Diverged, DIVERGED)
+        | flag(membership.findings.log.is_some(), HAS_VERDICT)
+        | flag(membership.findings.has_wrong_state, WRONG_STATE);
     out.put_u8(if flags == 0 { VERSION_WITHOUT_HISTORY } else { VERSION });
     put_varint(out, membership.id().term.get());
     put_varint(out, membership.id().index.get());
@@ -106,6 +114,9 @@ pub(crate) fn put_membership(membership: &Membership, out: &mut BytesMut) {
     if let Some(restated) = membership.restates {
         put_id(out, restated);
     }
+    if let Some(verdict) = membership.findings.log {
+        verdict.encode(out);
+    }
 }
 
 fn put_history(history: &History, out: &mut BytesMut) {
@@ -136,13 +147,18 @@ fn take_additions(
     reader: &mut Reader,
 ) -> Result<Membership, CodecError> {
     let flags = reader.byte("membership flags")?;
-    if flags == 0 || flags >= WENT_BACK | DIVERGED {
+    let has_two_standings = flags & WENT_BACK != 0 && flags & DIVERGED != 0;
+    if flags == 0 || flags >= WRONG_STATE << 1 || has_two_standings {
         return Err(CodecError::Invalid("membership flags", u64::from(flags)));
     }
     let history = (flags & HAS_HISTORY != 0).then(|| take_history(reader)).transpose()?;
     membership.history = history.map(Arc::new);
     membership.restates = (flags & RESTATES != 0).then(|| take_id(reader)).transpose()?;
     membership.standing = Standing::from_flags(flags & WENT_BACK != 0, flags & DIVERGED != 0);
+    membership.findings = Findings {
+        log: (flags & HAS_VERDICT != 0).then(|| Verdict::decode(reader)).transpose()?,
+        has_wrong_state: flags & WRONG_STATE != 0,
+    };
     Ok(membership)
 }
 

@@ -16,9 +16,8 @@ use crate::{Body, EntryId, Epoch, Index, NodeId, Peer, Term};
 impl ServerState {
     /// Whether this replica takes entries and snapshots of this replication session.
     pub(super) fn follows(&mut self, from: Peer, term: Term, epoch: Epoch, body: &Body) -> bool {
-        let session = self.replica.session.filter(|it| (it.leader, it.term) == (from, term));
-        session.is_some_and(|session| session.epoch == Some(epoch))
-            || self.follows_without_report(session, term, body)
+        self.replica.session == Some(FollowedLeader { leader: from, term, epoch })
+            || self.follows_without_report(term, body)
     }
 
     /// Decides about the report of a leader whose history agrees with ours. Returns whether this
@@ -77,11 +76,11 @@ impl ServerState {
             }
         }
         self.unhealthy.clone_from(&report.out_of_reach);
-        let session = FollowedLeader { leader, term: report.term, epoch: Some(epoch) };
-        // The leader needs this report to learn of a disk that it has not recorded, or that this
-        // node reads histories.
+        let session = FollowedLeader { leader, term: report.term, epoch };
+        // The leader needs this report to learn of a disk that it has not recorded, that this
+        // node reads histories, or that the log is proven wrong.
         if self.replica.session.replace(session) != Some(session)
-            && (recorded.is_none() || report.membership.history().is_none())
+            && (recorded.is_none() || report.membership.history().is_none() || self.has_wrong_log())
         {
             self.send_report(out, leader.node, None, None);
         }
@@ -122,6 +121,8 @@ impl ServerState {
         self.replica.note.standing = Standing::Diverged;
         self.replica.session = None;
         self.raise_floor(self.log.last());
+        // Its commit index is the proof, which must outlast a restart.
+        self.write_commit_hint();
         self.send_report(out, leader, None, None);
     }
 }

@@ -5,6 +5,7 @@
 
 use alloc::sync::Arc;
 
+use super::Findings;
 use crate::membership::Standing;
 use crate::server_state::ServerState;
 use crate::{EntryId, History, Membership};
@@ -17,17 +18,20 @@ pub(super) struct ReplicaNote {
     pub(super) standing: Standing,
     /// The history that admitted this replica, whose log may not reach that far yet.
     pub(super) admitted_by: Option<Arc<History>>,
+    pub(super) findings: Findings,
 }
 
 impl ReplicaNote {
     pub(super) fn decode(stored: &Membership) -> Self {
-        Self { floor: stored.id(), standing: stored.standing, admitted_by: stored.history.clone() }
+        let (standing, findings) = (stored.standing, stored.findings);
+        Self { floor: stored.id(), standing, admitted_by: stored.history.clone(), findings }
     }
 
     fn encode(&self, initial: Option<&Membership>) -> Membership {
         let members = initial.map(|initial| initial.members.clone()).unwrap_or_default();
         let mut stored = Membership::bootstrap(members).brought_by(self.floor);
         (stored.history, stored.standing) = (self.admitted_by.clone(), self.standing);
+        stored.findings = self.findings;
         stored
     }
 }
@@ -40,9 +44,7 @@ impl ServerState {
 
     /// The note of this replica, if it has to be written.
     pub(crate) fn take_note(&mut self) -> Option<Membership> {
-        // Version 0.1 cannot replay a log with a note.
-        let is_held_back = self.config.allows_downgrade && self.history().is_none();
-        if !core::mem::take(&mut self.replica.is_note_due) || is_held_back {
+        if !core::mem::take(&mut self.replica.is_note_due) {
             return None;
         }
         let initial = self.log.memberships().first().filter(|first| first.id() == EntryId::ZERO);

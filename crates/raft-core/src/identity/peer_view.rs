@@ -7,6 +7,7 @@ use super::report::Nonce;
 use crate::{EntryId, Healing, Incarnation, NodeId, Term, Time};
 
 #[derive(Clone, Debug, Hash)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct PeerView {
     pub(super) incarnation: Incarnation,
     pub(super) heard_at: Time,
@@ -18,7 +19,15 @@ pub(super) struct PeerView {
     pub(super) is_current: bool,
     pub(super) emptiness: Emptiness,
     pub(super) relation: Relation,
-    pub(super) source: Source,
+    pub(super) process: Nonce,
+    /// Whether the peer reads memberships with a history, and wants them.
+    pub(super) accepts_history: bool,
+    pub(super) objects_to_founding: bool,
+    /// Whether the peer's membership makes this node a voter.
+    pub(super) counts_on_me: bool,
+    pub(super) lacks_quorum: bool,
+    /// Since when every report of this process has said that it hears a leader.
+    pub(super) led_since: Option<Time>,
     /// Set if the report is an answer to a request of this process.
     pub(super) answered_at: Option<Time>,
     pub(super) out_of_reach: Vec<NodeId>,
@@ -50,22 +59,6 @@ pub(super) enum Relation {
     Diverged,
 }
 
-/// What a view was made from.
-#[derive(Clone, Copy, Debug, Hash)]
-pub(super) enum Source {
-    /// The peer sends no report; see `version_0_1.rs`.
-    Version01,
-    Report {
-        process: Nonce,
-        /// Whether the peer reads memberships with a history, and wants them.
-        accepts_history: bool,
-        objects_to_founding: bool,
-        /// Whether the peer's membership makes this node a voter.
-        counts_on_me: bool,
-        lacks_quorum: bool,
-    },
-}
-
 impl PeerView {
     /// Whether the peer is known to have had nothing from a leader after this process began.
     pub(super) const fn is_proven_empty(&self) -> bool {
@@ -80,22 +73,11 @@ impl PeerView {
         self.relation != Relation::Compatible
     }
 
-    pub(super) const fn accepts_history(&self) -> bool {
-        matches!(self.source, Source::Report { accepts_history: true, .. })
-    }
-
-    pub(super) const fn process(&self) -> Option<Nonce> {
-        match self.source {
-            Source::Version01 => None,
-            Source::Report { process, .. } => Some(process),
-        }
-    }
-
     /// Takes over what `before` says of the log, if the network has delivered two reports in the
     /// wrong order.
     pub(super) fn keep_newer(&mut self, before: &Self) {
         let progress = |view: &Self| (view.term, view.extent.committed, view.extent.last);
-        let is_older = if self.process() == before.process() {
+        let is_older = if self.process == before.process {
             progress(self) < progress(before)
         } else {
             // A crash may empty a log whose entries were not written, unless they were committed.

@@ -45,7 +45,7 @@ impl ServerState {
         self.review_removal();
     }
 
-    /// Notes the membership of a snapshot that the leader offers. A leader of version 0.1 sends no
+    /// Notes the membership of a snapshot that the leader offers. In plain Raft it sends no
     /// report, so nothing else tells a replica that is behind that it was added again.
     pub(crate) fn note_offered(&mut self, membership: &Membership) {
         if membership.members().contains_key(&self.me.node) {

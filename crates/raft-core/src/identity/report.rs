@@ -1,8 +1,8 @@
 //! `Report`: what a replica says about itself.
 //!
 //! A report is *entry zero* of a log: a replica asks for it with a `FetchEntry` of index zero,
-//! whose term is a nonce. So every transport carries it, and version 0.1 answers that it has no
-//! such entry. `docs/internals/wire-format.md` has the bytes.
+//! whose term is a nonce. So every transport carries it. `docs/internals/wire-format.md` has the
+//! bytes.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,6 +11,7 @@ use core::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::Verdict;
 use crate::codec::fields::{put_id, take_id};
 use crate::codec::{CodecError, Reader, put_membership, put_varint, take_membership};
 use crate::membership::Standing;
@@ -79,6 +80,10 @@ pub(crate) struct Report {
     pub(crate) healing: Option<Healing>,
     /// Round trips and the last move of the leader. Versions before 0.4 send none.
     pub(crate) placement: Option<News>,
+    /// Whether the sender hears a leader, and its log isn't proven wrong.
+    pub(crate) is_led: bool,
+    /// What has been proven about the sender's log.
+    pub(crate) verdict: Option<Verdict>,
 }
 
 /// What a leader knows of the follower that it reports to.
@@ -108,7 +113,7 @@ impl Report {
     }
 
     /// Encodes the report as the response to the request with this nonce.
-    pub(super) fn into_body(self, nonce: Option<Nonce>) -> Body {
+    pub(crate) fn into_body(self, nonce: Option<Nonce>) -> Body {
         let found = Found::Entry(Payload::command(self.encode()));
         let id = nonce.map_or(EntryId::ZERO, Nonce::to_entry);
         Body::FetchEntryResponse(FetchEntryResponse { id, found })
@@ -130,6 +135,8 @@ impl Report {
             !self.out_of_reach.is_empty(),
             self.healing.is_some(),
             self.placement.is_some(),
+            self.is_led,
+            self.verdict.is_some(),
         ];
         let mut out = BytesMut::new();
         out.put_u8(VERSION);
@@ -156,6 +163,9 @@ impl Report {
         }
         if let Some(news) = &self.placement {
             news.encode(&mut out);
+        }
+        if let Some(verdict) = self.verdict {
+            verdict.encode(&mut out);
         }
         out.freeze()
     }
@@ -185,6 +195,8 @@ impl Report {
             out_of_reach: if flag(11) { take_nodes(&mut reader)? } else { Vec::new() },
             healing: flag(12).then(|| take_healing(&mut reader)).transpose()?,
             placement: flag(13).then(|| News::decode(&mut reader)).transpose()?,
+            verdict: flag(15).then(|| Verdict::decode(&mut reader)).transpose()?,
+            is_led: flag(14),
             standing: Standing::from_flags(flag(8), flag(9)),
             has_committed_history: flag(0),
             accepts_history: flag(1),

@@ -3,8 +3,9 @@
 mod founding;
 mod leader;
 mod peers;
+mod proofs;
 mod trouble;
-mod version_0_1;
+mod without_lineage;
 
 use super::*;
 use crate::fixtures::*;

@@ -4,7 +4,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::peer_view::{PeerView, Relation, Source};
+use super::peer_view::{PeerView, Relation};
 use crate::server_state::ServerState;
 use crate::{EntryId, History, HistoryId, Index, NodeId};
 
@@ -28,6 +28,13 @@ pub enum Trouble {
         /// The initial members that haven't yet confirmed that they have no data either.
         missing: Vec<NodeId>,
     },
+    /// This replica doesn't start its group, because there are signs that the group exists without
+    /// it, such as callers or backups. The host detects this condition, and reports it in place of
+    /// [`WaitingForFounders`](Self::WaitingForFounders) and under the same name.
+    StartBlocked {
+        /// The cause and the remedy.
+        reason: String,
+    },
     /// This replica has no data, but its group already exists, and no leader has admitted the
     /// replica yet.
     NotAdmitted {
@@ -45,7 +52,8 @@ pub enum Trouble {
         last: EntryId,
     },
     /// This replica and a peer belong to the same group but have diverged logs, for example because
-    /// the group was bootstrapped twice. Neither replica accepts data from the other.
+    /// the group was bootstrapped twice. Neither replica accepts data from the other. Only a replica
+    /// without a leader reports this condition, so a leftover disk can't disturb a healthy group.
     TwoHistories {
         /// The peer.
         peer: NodeId,
@@ -61,13 +69,34 @@ pub enum Trouble {
         node: NodeId,
     },
     /// The group has lost entries that were committed or may have been. The replica that still has
-    /// those entries preserves them and stops participating.
+    /// those entries preserves them and stops participating. The replicas that lack them report
+    /// [`MissingWrites`](Self::MissingWrites).
     LostWrites {
         /// The replica that still has the entries, which may be this one.
         holder: NodeId,
         /// The last entry in that replica's log.
         last: EntryId,
     },
+    /// This replica has stopped serving, because its log lacks entries that a member has committed.
+    ///
+    /// Either recover the group from `holder`, or give up those entries with
+    /// [`keep_log`](crate::RaftNode::keep_log).
+    MissingWrites {
+        /// The member that has the entries.
+        holder: NodeId,
+    },
+    /// This replica has stopped serving, because its group was bootstrapped on an empty disk while
+    /// the original group still exists.
+    ///
+    /// Either add this node to the original group with an empty disk, or go on with the second
+    /// group with [`keep_log`](crate::RaftNode::keep_log).
+    SecondCluster {
+        /// A member of the original group.
+        peer: NodeId,
+    },
+    /// This replica has stopped serving, because its state differs from that of the majority. See
+    /// [`mark_state_wrong`](crate::RaftNode::mark_state_wrong).
+    WrongState,
     /// This replica was removed from its group.
     Removed,
     /// This replica is missing committed entries, and there is no leader to send them.
@@ -116,7 +145,7 @@ pub enum Trouble {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Extent {
-    /// The log's lineage ID, or `None` for a log from version 0.1.
+    /// The log's lineage ID, or `None` for a log that has none yet.
     pub history: Option<HistoryId>,
     /// When the lineage was created, in seconds since the Unix epoch, or zero if unknown.
     pub began_at: u64,
@@ -174,6 +203,9 @@ impl Trouble {
         "state_machine_hangs",
         "other_state",
         "cannot_catch_up",
+        "missing_writes",
+        "second_cluster",
+        "wrong_state",
     ];
 
     /// Returns the replica that the condition is about. `None` means this replica.
@@ -185,20 +217,30 @@ impl Trouble {
             | Self::SetBack { node }
             | Self::LostWrites { holder: node, .. } => Some(*node),
             Self::WaitingForFounders { .. }
+            | Self::StartBlocked { .. }
             | Self::NotAdmitted { .. }
             | Self::MajorityEmpty { .. }
             | Self::Behind { .. }
             | Self::UnreadableSnapshot { .. }
             | Self::StateMachineHangs
             | Self::CannotCatchUp { .. }
+            | Self::MissingWrites { .. }
+            | Self::SecondCluster { .. }
+            | Self::WrongState
             | Self::Removed => None,
         }
+    }
+
+    /// Returns whether this replica's copy is proven wrong. Such a replica refuses proposals and
+    /// reads, even after a restart, until an operator decides.
+    pub const fn stops_serving(&self) -> bool {
+        matches!(self, Self::MissingWrites { .. } | Self::SecondCluster { .. } | Self::WrongState)
     }
 
     /// Returns a short name for this kind of condition, for use in metrics and logs.
     pub const fn name(&self) -> &'static str {
         Self::NAMES[match self {
-            Self::WaitingForFounders { .. } => 0,
+            Self::WaitingForFounders { .. } | Self::StartBlocked { .. } => 0,
             Self::NotAdmitted { .. } => 1,
             Self::MajorityEmpty { .. } => 2,
             Self::TwoHistories { .. } => 3,
@@ -211,6 +253,9 @@ impl Trouble {
             Self::StateMachineHangs => 10,
             Self::OtherState { .. } => 11,
             Self::CannotCatchUp { .. } => 12,
+            Self::MissingWrites { .. } => 13,
+            Self::SecondCluster { .. } => 14,
+            Self::WrongState => 15,
         }]
     }
 }
@@ -219,8 +264,12 @@ impl Trouble {
 /// applications call the library.
 const RECOVER: &str = "run your service's recover command (or call force_new_cluster)";
 
+/// The operator's decision to keep a copy that is proven wrong.
+const RESUME: &str = "run raftctl alarm disarm (or call resume_serving)";
+
 /// Describes the cause and the remedy in terms of the library's API.
 impl fmt::Display for Trouble {
+    #[expect(clippy::too_many_lines, reason = "a table with one text for each condition")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WaitingForFounders { missing } if missing.is_empty() => f.write_str(
@@ -230,9 +279,11 @@ impl fmt::Display for Trouble {
             Self::WaitingForFounders { missing } => write!(
                 f,
                 "this node has no data and cannot bootstrap the group until it hears from initial \
-                 members {}; start those nodes",
+                 members {}; start those nodes, or if the group has never run, take them off the \
+                 member list and add them later",
                 listed(missing)
             ),
+            Self::StartBlocked { reason } => f.write_str(reason),
             Self::NotAdmitted { holder } => write!(
                 f,
                 "this node has no data, but the group already exists on {holder}; if this node \
@@ -262,6 +313,22 @@ impl fmt::Display for Trouble {
                 "the group may have lost acknowledged writes because a disk was rolled back; \
                  {holder} still has those writes (up to entry {last}) and has stopped \
                  participating; don't erase its disk until you decide which log to keep"
+            ),
+            Self::MissingWrites { holder } => write!(
+                f,
+                "this node stopped serving because its log lacks acknowledged writes that {holder} \
+                 has; to keep them, {RECOVER} on {holder}; to give them up, {RESUME}"
+            ),
+            Self::SecondCluster { peer } => write!(
+                f,
+                "this node stopped serving because its group was bootstrapped a second time, and \
+                 {peer} is running the original; set this node's data aside and readmit it there, \
+                 or to keep the second group, {RESUME}"
+            ),
+            Self::WrongState => f.write_str(
+                "this node stopped serving because its state differs from the majority's; set its \
+                 data aside, restart it empty, and run raftctl member readmit (or call \
+                 readmit_member)",
             ),
             Self::Behind { holder, committed } => write!(
                 f,
@@ -313,8 +380,9 @@ impl ServerState {
         } else {
             self.empty_majority().or_else(|| self.founding_trouble()).or_else(|| self.behind())
         };
-        let known =
-            self.replica.known.iter().filter(|(node, known)| self.is_relevant(**node, known));
+        // Whatever proves nothing against a group that has a leader is the trouble of the peer.
+        let known = self.replica.known.iter();
+        let known = known.filter(|(node, known)| !has_leader && self.is_relevant(**node, known));
         let of_peers = known.filter_map(|(peer, known)| {
             let (peer, theirs) = (*peer, known.extent);
             match known.relation {
@@ -328,7 +396,7 @@ impl ServerState {
                 }
             }
         });
-        own.into_iter().chain(of_peers).collect()
+        self.stopping_troubles().chain(own).chain(of_peers).collect()
     }
 
     /// Whether a report still describes a member, or is recent.
@@ -357,12 +425,10 @@ impl ServerState {
             return Some(Trouble::NotAdmitted { holder });
         }
         let missing = self.missing_founders();
-        // With healing, founders wait for later members first, which is no trouble.
+        // Founders wait for later members first, which is no trouble.
         let all_answer = missing.iter().all(|peer| self.replica.known.contains_key(peer));
-        if self.config.healing.is_some()
-            && all_answer
-            && waited < 4 * self.config.election_timeout_max
-        {
+        let overdue_at = self.end_of_bootstrap_delay().after(self.config.election_timeout_max);
+        if all_answer && self.now < overdue_at {
             return None;
         }
         let is_held = self.awaits_permission();
@@ -393,7 +459,7 @@ impl ServerState {
             let is_recorded = self.membership.recorded(**node) == Some(known.incarnation);
             let is_empty = (known.extent == Extent::default()
                 || known.is_proven_empty() && is_past_origin)
-                && known.accepts_history();
+                && known.accepts_history;
             // A peer that is ahead may have been readmitted by an entry that this log lacks.
             let is_replaced = self.membership.recorded(**node).is_some()
                 && known.extent.has_entries()
@@ -411,9 +477,7 @@ impl ServerState {
         let empty = if let Some(lost) = self.lost_voters() {
             lost
         } else if self.is_at_origin() {
-            known().find(|(_, known)| {
-                matches!(known.source, Source::Report { lacks_quorum: true, .. })
-            })?;
+            known().find(|(_, known)| known.lacks_quorum)?;
             let peers = known().filter(|(_, known)| known.extent.last <= self.origin());
             let mut empty: Vec<_> = peers.map(|(node, _)| *node).chain([self.me.node]).collect();
             empty.sort_unstable();

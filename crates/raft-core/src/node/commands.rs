@@ -60,6 +60,9 @@ impl RaftNode {
     ) -> Result<Proposed, ProposeError> {
         self.advance(now);
         let (state, role) = self.state.split();
+        if state.is_stopped() {
+            return Err(ProposeError::Stopped);
+        }
         if payload.kind() != PayloadKind::Command {
             return Err(ProposeError::NotACommand);
         }
@@ -94,6 +97,9 @@ impl RaftNode {
     pub fn read(&mut self, now: Time, mode: ReadMode, ticket: Ticket) -> Result<(), ReadError> {
         self.advance(now);
         let (state, role) = self.state.split();
+        if state.is_stopped() {
+            return Err(ReadError::Stopped);
+        }
         if mode == ReadMode::Lease && state.config.lease_reads.is_none() {
             return Err(ReadError::LeaseDisabled);
         }
@@ -162,6 +168,31 @@ impl RaftNode {
         };
         self.finish();
         begun
+    }
+
+    /// Returns whether this replica's copy is [proven wrong](crate::Trouble::stops_serving), so that
+    /// it refuses proposals and reads.
+    pub fn is_stopped(&self) -> bool {
+        self.state.server.is_stopped()
+    }
+
+    /// Stops this replica because its state differs from that of the majority.
+    ///
+    /// The replica stores this fact. It still votes and replicates, but it
+    /// [avoids leading](Self::avoid_leading).
+    pub fn mark_state_wrong(&mut self) {
+        self.state.server.mark_state_wrong();
+    }
+
+    /// Makes a [stopped](Self::is_stopped) replica serve its copy again. Returns `false` if there
+    /// was nothing to decide.
+    ///
+    /// Only an operator may make this decision, because it gives up the writes that the copy lacks.
+    /// It needs no leader, and it's part of the next disk write. A decision about the log reaches
+    /// the other members by itself, and the same proof never stops them again.
+    pub fn keep_log(&mut self, now: Time) -> bool {
+        self.advance(now);
+        self.state.server.keep_log(&mut self.out)
     }
 
     /// Stops waiting for a forwarded proposal, so that it no longer counts toward

@@ -26,12 +26,12 @@ fn the_loss_of_the_leader_leaves_one_timeout_to_an_election_without_reports() {
 }
 
 #[test]
-fn a_foreign_peer_is_asked_again_every_two_timeouts() {
+fn a_foreign_peer_is_asked_again_after_each_timeout() {
     let mut state = member();
     state.hears(peer(3), &foreign());
     let asked =
         |millis| receivers(|out| state.at_millis(millis).screen(out, &pre_vote(2, at(5, 1)))).len();
-    assert_eq!([0, 1999, 2000].map(asked), [1, 0, 1]);
+    assert_eq!([0, 999, 1000].map(asked), [1, 0, 1]);
 }
 
 #[test]

@@ -12,19 +12,19 @@ fn changes_at(mut state: ServerState) -> Option<u64> {
 }
 
 #[test]
-fn a_founder_with_healing_complains_later_if_all_peers_answer() {
-    let complains_at = |healing, founding, answering: u64| {
+fn a_founder_complains_only_after_its_delay_if_all_peers_answer() {
+    let complains_at = |delay, founding, answering: u64| {
         let mut state = founder();
-        (state.config.healing, state.config.founding) = (healing, Some(founding));
+        (state.config.bootstrap_delay, state.config.founding) = (delay, Some(founding));
         (2..2 + answering).for_each(|id| _ = state.is_answered(peer(id), &founder().report()));
         assert_eq!(state.troubles(false), []);
         changes_at(state)
     };
-    let healing = Some(Healing::default());
+    let delay = Some(core::time::Duration::from_secs(3));
     assert_eq!(complains_at(None, Founding::OnRequest, 2), Some(1000));
-    assert_eq!(complains_at(healing, Founding::OnRequest, 1), Some(1000));
-    assert_eq!(complains_at(healing, Founding::OnRequest, 2), Some(4000));
-    assert_eq!(complains_at(healing, Founding::Unanimous, 2), None);
+    assert_eq!(complains_at(delay, Founding::OnRequest, 1), Some(1000));
+    assert_eq!(complains_at(delay, Founding::OnRequest, 2), Some(4000));
+    assert_eq!(complains_at(delay, Founding::Unanimous, 2), None);
 }
 
 #[test]

@@ -1,13 +1,7 @@
-//! Peers that send no report, and groups without a history.
+//! Groups without a history.
 
 use super::*;
 use crate::InstallSnapshot;
-
-/// The state after node 2 has answered in this term that it has no report.
-fn beside_old_peer(mut state: ServerState, term: u64) -> ServerState {
-    state.on_no_report(peer(2), Term::new(term), Some(state.replica.nonce));
-    state
-}
 
 /// Whether a founder takes node 2 for empty, and whether for a holder of data.
 fn opinion(state: &ServerState) -> (bool, bool) {
@@ -15,18 +9,12 @@ fn opinion(state: &ServerState) -> (bool, bool) {
 }
 
 #[test]
-fn an_old_peer_with_a_term_has_data_until_it_campaigns_with_an_empty_log() {
+fn a_candidate_with_entries_has_data_until_it_reports() {
     let after = |mut state: ServerState, last| {
         state.note_signs_of_data(&pre_vote(2, last));
         opinion(&state)
     };
-    let (mut with_term, mut current) = (beside_old_peer(founder(), 1), founder());
-    assert_eq!(opinion(&beside_old_peer(founder(), 0)), (true, false));
-    assert_eq!(opinion(&with_term), (false, true));
-    assert_eq!(after(with_term.clone(), EntryId::ZERO), (true, false));
-    assert_eq!(after(with_term.clone(), at(1, 1)), (false, true));
-    with_term.replica.on_unreachable(n(2), Time::ZERO);
-    assert_eq!(after(with_term, EntryId::ZERO), (false, true), "the request may be old");
+    let mut current = founder();
     assert_eq!(after(founder(), EntryId::ZERO), (false, false));
     assert_eq!(after(founder(), at(1, 1)), (false, true));
     current.is_answered(peer(2), &founder().report());
@@ -34,31 +22,31 @@ fn an_old_peer_with_a_term_has_data_until_it_campaigns_with_an_empty_log() {
 }
 
 #[test]
-fn an_old_leader_is_followed_until_a_history_is_committed() {
-    let floor = |state, committed| {
-        let snapshot = old_group().in_snapshot(at(committed, 1));
+fn only_plain_raft_follows_a_leader_without_its_report() {
+    let follows = |mut state: ServerState, founding| {
+        let snapshot = old_group().in_snapshot(at(9, 1));
         let body = Body::InstallSnapshot(InstallSnapshot { snapshot, round: Round::ZERO });
-        let mut state = beside_old_peer(state, 1);
-        state.follows(peer(2), Term::new(1), Epoch::ZERO, &body).then(|| state.replica.floor())
+        state.config.founding = founding;
+        state.follows(peer(2), Term::new(1), Epoch::ZERO, &body)
     };
-    assert_eq!(floor(member(), 9), None);
-    assert_eq!(floor(member_of(old_group()), 9), Some(EntryId::ZERO));
-    assert_eq!(floor(founder(), 9), Some(at(9, 1)));
-    assert_eq!(floor(founder(), 0), Some(EntryId::ZERO));
+    assert!(follows(member_of(old_group()), None));
+    assert!(!follows(member_of(old_group()), Some(Founding::Unanimous)));
+    assert!(!follows(member(), None));
 }
 
 #[test]
 fn a_founding_is_unfinished_only_if_it_left_entries_and_no_sign_of_another_disk() {
     let begun = |group| Report { committed: EntryId::ZERO, ..member_of(group).report() };
-    let end = |report, term_of_old_peer| {
-        let mut state = beside_old_peer(founder(), term_of_old_peer);
+    let end = |report, second: ServerState| {
+        let mut state = founder();
+        state.is_answered(peer(2), &second.report());
         state.is_answered(peer(3), &report);
         state.unfinished_founding()
     };
-    assert_eq!(end(begun(old_group()), 0), Some(at(5, 1)));
-    assert_eq!(end(begun(old_group()), 1), None);
-    assert_eq!(end(begun(old_group().recording(1, Some(new_disk(1)))), 0), None);
-    assert_eq!(end(founder().report(), 0), None);
+    assert_eq!(end(begun(old_group()), founder()), Some(at(5, 1)));
+    assert_eq!(end(begun(old_group()), member_of(old_group())), None);
+    assert_eq!(end(begun(old_group().recording(1, Some(new_disk(1)))), founder()), None);
+    assert_eq!(end(founder().report(), founder()), None);
 }
 
 #[test]

@@ -1,48 +1,13 @@
-//! Peers of version 0.1 send no report, and their groups have no history. These rules take the
-//! place of the usual ones until every member has been upgraded.
+//! Groups without a history: plain Raft, and the data of version 0.1. These rules take the place of
+//! the usual ones until every member has agreed to a history.
 
-use alloc::vec::Vec;
-
-use super::peer_view::{Emptiness, PeerView, Relation, Source};
-use super::report::Nonce;
-use super::{Extent, FollowedLeader};
+use super::peer_view::Emptiness;
 use crate::outbox::Outbox;
 use crate::server_state::ServerState;
-use crate::{Body, EntryId, Index, Message, Peer, PreVote, RequestVote, Term};
+use crate::{Body, EntryId, Index, Message, PreVote, RequestVote, Term};
 
 impl ServerState {
-    /// Records a peer of version 0.1, which answers a request for a report by saying that it has no
-    /// entry zero.
-    pub(crate) fn on_no_report(&mut self, from: Peer, term: Term, nonce: Option<Nonce>) {
-        if nonce != Some(self.replica.nonce) {
-            return;
-        }
-        let known = PeerView {
-            incarnation: from.incarnation,
-            heard_at: self.now,
-            term,
-            extent: Extent::default(),
-            is_current: true,
-            records: None,
-            emptiness: if term == Term::ZERO { Emptiness::Confirmed } else { Emptiness::None },
-            relation: Relation::Compatible,
-            source: Source::Version01,
-            answered_at: Some(self.now),
-            out_of_reach: Vec::new(),
-            healing: None,
-        };
-        self.remember(from.node, known);
-        if term > Term::ZERO {
-            self.replica.showed_data.insert(from.node);
-        }
-        // A leader without reports may be followed only while no history is committed here, because
-        // every later leader has that history.
-        if !self.has_committed_history() && term >= self.term() {
-            self.replica.session = Some(FollowedLeader { leader: from, term, epoch: None });
-        }
-    }
-
-    /// A peer of version 0.1 sends no report, but its requests show whether it has entries.
+    /// The requests of a candidate show whether it has entries, even before it has reported.
     pub(super) fn note_signs_of_data(&mut self, message: &Message) {
         if !self.is_empty() {
             return;
@@ -54,7 +19,7 @@ impl ServerState {
             return;
         };
         match replica.known.get_mut(&from) {
-            Some(known) if known.accepts_history() || known.extent.has_entries() => {}
+            Some(known) if known.accepts_history || known.extent.has_entries() => {}
             Some(known) if last == EntryId::ZERO && known.is_current => {
                 known.emptiness = match known.emptiness {
                     Emptiness::None | Emptiness::Inferred => Emptiness::Inferred,
@@ -68,15 +33,8 @@ impl ServerState {
     }
 
     /// Whether this replica takes entries and snapshots of a leader whose report it lacks.
-    pub(super) fn follows_without_report(
-        &mut self,
-        session: Option<FollowedLeader>,
-        term: Term,
-        body: &Body,
-    ) -> bool {
-        let is_earlier_version = session.is_some_and(|session| session.epoch.is_none());
-        let must_ask = self.compares_histories() || self.replica.has_returned && self.is_empty();
-        if !is_earlier_version && must_ask {
+    pub(super) fn follows_without_report(&mut self, term: Term, body: &Body) -> bool {
+        if self.compares_histories() || self.replica.has_returned && self.is_empty() {
             return false;
         }
         // Without a report, the commit index is all that this replica knows of the leader's log.
@@ -86,12 +44,9 @@ impl ServerState {
             Body::InstallSnapshot(offer) => offer.snapshot.last_included.index,
             _ => Index::ZERO,
         };
-        let is_unasked_founder = !self.compares_histories() && !self.membership.is_empty();
-        if self.is_empty() && !is_unasked_founder && committed > Index::ZERO {
+        if self.is_empty() && self.membership.is_empty() && committed > Index::ZERO {
             self.raise_floor(EntryId::new(term, committed));
         }
-        // A leader without reports cannot readmit, so a replica whose disk went back follows it
-        // without a vote.
         true
     }
 
@@ -127,7 +82,7 @@ impl ServerState {
             let known = self.replica.known.get(&peer).filter(|known| {
                 known.is_current && recorded.is_none_or(|disk| disk == known.incarnation)
             });
-            all_accept &= known.is_some_and(|known| known.accepts_history() && !known.is_foreign());
+            all_accept &= known.is_some_and(|known| known.accepts_history && !known.is_foreign());
             if known.is_none() && !self.unreachable.contains(&peer) {
                 self.ask_for_report(out, peer);
             }
