@@ -120,6 +120,16 @@ pub const NEW_MEMBER_HEADER: &str = "raft-new-member-bin";
 /// the request that added the node has one value for each setting, in the form `NAME=value`.
 pub const START_HEADER: &str = "raft-start-bin";
 
+/// The words with which a member of `raftd` refuses a call because its data is proven wrong. They
+/// follow `etcdserver: ` in an error with the code `Unavailable`, and mean that nothing was applied.
+pub const NOT_SERVING: &str = "this member stopped serving";
+
+/// Returns whether a member has refused a call because its data is proven wrong.
+pub fn is_not_serving(status: &tonic::Status) -> bool {
+    let text = status.message().strip_prefix("etcdserver: ");
+    status.code() == tonic::Code::Unavailable && text.is_some_and(|it| it.starts_with(NOT_SERVING))
+}
+
 /// The key-value, watch, lease, cluster, maintenance, and auth services, and their messages.
 #[expect(
     clippy::pedantic,

@@ -325,10 +325,12 @@ impl Failure {
         }
     }
 
-    /// Whether the member refused the call because it has no leader, so that nothing was applied.
+    /// Whether the member refused the call because it has no leader or has stopped serving, so that
+    /// nothing was applied.
     pub(crate) fn is_no_leader(&self) -> bool {
         let Self::Status(status) = self else { return false };
         EtcdError::from_status(status) == Some(EtcdError::NoLeader)
+            || raft_api::is_not_serving(status)
     }
 
     /// Whether the call was not executed and may succeed with a new token, as in etcd's Go client.
@@ -360,6 +362,9 @@ const REQUEST_TOO_LARGE: [&str; 2] =
 fn status_outcome(status: &Status) -> Outcome {
     if status.source().is_some() {
         return Outcome::Unknown;
+    }
+    if raft_api::is_not_serving(status) {
+        return Outcome::NotApplied;
     }
     if let Some(error) = EtcdError::from_status(status) {
         return if error.is_ambiguous() { Outcome::Unknown } else { Outcome::NotApplied };

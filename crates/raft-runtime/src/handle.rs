@@ -8,6 +8,7 @@ pub(crate) mod propose;
 mod propose_all;
 mod questions;
 pub(crate) mod raft;
+mod serving;
 pub(crate) mod session;
 pub(crate) mod topics;
 mod upgrade;

@@ -17,8 +17,8 @@ use raft_runtime::port::{
 };
 use raft_runtime::{
     Builder, ClusterId, FileStorage, GroupId, Index, Loopback, LoopbackTransport, MemoryStorage,
-    NodeId, Outcome, Raft, RaftConfig, Replicated, SessionTag, StartError, State, Term, Trouble,
-    TypedStateMachine, WriteError, bootstrap, force_new_cluster,
+    NodeId, Outcome, Raft, RaftConfig, ReadError, Replicated, SessionTag, StartError, State, Term,
+    Trouble, TypedStateMachine, WriteError, bootstrap, force_new_cluster,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,15 @@ impl State for Counters {
 
     fn apply(&mut self, Command::Add(key): Command) {
         *self.0.entry(key).or_default() += 1 + self.1;
+    }
+}
+
+impl raft_runtime::remote::Queries for Counters {
+    type Query = u8;
+    type Found = Option<u64>;
+
+    fn query(&self, key: u8) -> Option<u64> {
+        self.0.get(&key).copied()
     }
 }
 
@@ -88,19 +97,73 @@ async fn end(nodes: &[Replicated<Counters>]) {
     }
 }
 
-#[tokio::test]
-async fn a_state_that_is_not_deterministic_is_reported_and_equal_hash_maps_are_not() {
-    let network = Loopback::network();
-    let nodes = [(1, 0), (2, 0), (3, 1)].map(|(id, step)| {
-        builder(&network, config(id, 3)).replicate(Counters(HashMap::new(), step)).unwrap()
-    });
-    nodes[2].raft().avoid_leading(true);
-    for key in (0..50).cycle().take_while(|_| !differs(nodes[2].raft())) {
-        nodes[0].propose(Command::Add(key)).await.unwrap();
+/// Starts nodes whose commands add these steps, and writes until the last node has a trouble. The
+/// last node is the first leader.
+async fn with_steps(
+    network: &Loopback,
+    directory: &Path,
+    steps: [u64; 3],
+) -> Vec<Replicated<Counters>> {
+    let start = |(id, step)| {
+        let config = if id == 3 { hasty(config(id, 3)) } else { config(id, 3) };
+        on_disk(network, config, directory).replicate(Counters(HashMap::new(), step)).unwrap()
+    };
+    let nodes: Vec<_> = (1..).zip(steps).map(start).collect();
+    let has_noticed = |node: &Raft| node.is_proven_wrong() || differs(node);
+    for key in (0..50).cycle().take_while(|_| !has_noticed(nodes[2].raft())) {
+        drop(nodes[0].propose(Command::Add(key)).await);
     }
-    let blames_third =
-        |it: &Trouble| matches!(it, Trouble::OtherState { peer, .. } if peer.get() == 3);
-    assert!(nodes[..2].iter().flat_map(|it| it.raft().troubles()).all(|it| blames_third(&it)));
+    nodes
+}
+
+#[tokio::test]
+async fn the_minority_serves_nothing_until_an_operator_decides() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let mut nodes = with_steps(&network, directory.path(), [0, 0, 1]).await;
+    let waited = nodes[2].wait_for(|_| None::<()>).await;
+    assert!(waited.unwrap_err().to_string().contains("readmit_member"));
+    let (first, id) = (nodes[0].raft().clone(), nodes[2].raft().id());
+    first.status().wait_for(|it| it.leader.is_some_and(|leader| leader != id)).await.unwrap();
+    let position = nodes[0].read_with_position(|_| ()).await.unwrap().0;
+
+    nodes.pop().unwrap().raft().shutdown().await;
+    let third = on_disk(&network, config(3, 3), directory.path()).replicate(Counters::default());
+    let third = third.unwrap();
+    for consistency in [Stale, Linearizable] {
+        let read = third.read(consistency, |_| ()).await;
+        assert!(matches!(read, Err(ReadError::NotAdmitted { .. })), "{read:?}");
+    }
+    let written = third.propose(Command::Add(0)).await;
+    assert!(matches!(written, Err(WriteError::NotServing { .. })), "{written:?}");
+    assert!(third.changes(position).next().await.unwrap().is_err());
+    assert!(third.raft().freeze(Stale, drop).await.is_err());
+    assert!(nodes.iter().all(|node| !node.raft().is_proven_wrong()));
+
+    // A remote client that starts at this node moves on to another one.
+    let listen = |node: &Replicated<_>| node.serve_clients("127.0.0.1:0", |_, _, _| true).unwrap();
+    let addresses = [&third, &nodes[0]].map(listen);
+    let connect = async || {
+        let client = raft_runtime::remote::Client::connect(addresses).await.unwrap();
+        client.group::<Counters>(GroupId::ZERO).with_timeout(Duration::from_mins(1))
+    };
+    connect().await.propose(Command::Add(99)).await.unwrap();
+    nodes[0].raft().barrier(Linearizable).await.unwrap();
+    assert_eq!(connect().await.query(Stale, 99).await, Ok(Some(1)));
+
+    third.raft().resume_serving().await.unwrap();
+    third.read(Stale, |_| ()).await.unwrap();
+    nodes.push(third);
+    end(&nodes).await;
+}
+
+#[tokio::test]
+async fn without_a_majority_nodes_report_their_differences_and_keep_serving() {
+    let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
+    let nodes = with_steps(&network, directory.path(), [0, 1, 2]).await;
+    assert!(differs(nodes[2].raft()));
+    for node in &nodes {
+        node.read(Linearizable, |_| ()).await.unwrap();
+    }
     end(&nodes).await;
 }
 

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raft_runtime::{
-    Bytes, Consistency, EntryId, FileStorage, Founding, GroupHost, GroupId, Halted,
-    InMemoryStateMachine, Index, Limits, Loopback, NodeId, Raft, RaftConfig, State,
-    StateMachine as _, Trouble, TypedStateMachine,
+    Bytes, Consistency, EntryId, FileStorage, GroupHost, GroupId, Halted, InMemoryStateMachine,
+    Index, Limits, Loopback, NodeId, Raft, RaftConfig, State, StateMachine as _, Trouble,
+    TypedStateMachine,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -36,7 +36,6 @@ impl Machines {
     fn host(&self, id: u64) -> GroupHost {
         let limits = Limits { message_bytes_max: 1, inflight_entries_max: 1, ..Limits::default() };
         let config = RaftConfig::join(id)
-            .with_founding(Founding::Unanimous)
             .with_limits(limits)
             .with_heartbeat_interval(Duration::from_millis(20))
             .with_election_timeout(Duration::from_millis(100), Duration::from_millis(200));
@@ -254,8 +253,8 @@ async fn two_different_backups_for_one_group_are_refused() {
     }
     let [one, two, _three] = hosts.each_ref().map(start);
     assert_eq!(get(&two).await, "friday");
-    assert_eq!(trouble(&two, "two_histories").await.node(), Some(node(1)));
     trouble(&one, "two_histories").await;
+    until("a clean status", async || two.troubles().is_empty().then_some(())).await;
     stays_silent(&one).await;
     stop(hosts).await;
 }

@@ -301,7 +301,10 @@ impl Users {
     /// Verifies a user's password and returns a new token.
     pub async fn authenticate(&self, user: &str, password: String) -> Result<String, Status> {
         for _ in 0..AUTHENTICATE_TRIES {
-            self.log.linearizable().await?;
+            // A member that is proven wrong can't catch up, and its operator has to log in.
+            if !self.log.raft.is_proven_wrong() {
+                self.log.linearizable().await?;
+            }
             // This member has caught up, so the tokens that it applies from now on are new ones.
             self.tokens.listen();
             let auth = self.store.auth();
@@ -338,24 +341,15 @@ impl Users {
         })?;
         let answer = match self.log.raft.try_propose(proposal.clone()).await {
             Ok(answer) => answer,
-            // Clients must be able to read and to take a backup even if the disks are full, so the
-            // token is stored only on this member.
-            Err(WriteError::StorageFull) => {
+            // Clients must be able to read and to take a backup even if the disks are full, and an
+            // operator to disarm an alarm, so the token is stored only on this member.
+            Err(WriteError::StorageFull | WriteError::NotServing { .. }) => {
                 let applied = self.tokens.apply(EntryId::ZERO, &proposal[1..], &self.store.auth());
                 applied.map_err(Status::internal)?
             }
             Err(error) => return Err(write_refused(&error)),
         };
         Ok(simple_tokens::issued_at(&answer).map(|index| format!("{letters}.{index}")))
-    }
-
-    /// A token for this member's own calls to other members; `None` while authentication is off.
-    pub(crate) async fn token_of_root(&self) -> Result<Option<HeaderValue>, Status> {
-        let auth = self.store.auth();
-        if !auth.is_enabled() {
-            return Ok(None);
-        }
-        self.issue_value("root", auth.revision()).await.map(Some)
     }
 
     /// A token to call another member in the name of the caller.

@@ -64,7 +64,6 @@ pub(crate) use self::memory::ValuePlacement;
 pub use self::retention::Retention;
 pub use self::tls::{MemberClient, PlaintextReach, Ports};
 pub use self::url::{Scheme, Url};
-pub use self::validate::DataChecks;
 
 /// The etcd API version that this server reports. Clients use it to decide which features to use.
 pub const ETCD_VERSION: &str = "3.6.14";
@@ -166,8 +165,8 @@ pub struct Config {
     pub host_whitelist: Vec<String>,
     /// Whether to record gRPC latency histograms. Off by default.
     pub has_extensive_metrics: bool,
-    /// When members compare their data to detect corruption.
-    pub checks: DataChecks,
+    /// The shortest time between two comparisons of the members' data.
+    pub comparison_interval: Duration,
     /// The durability of acknowledged writes. Default `full`.
     pub sync_mode: SyncMode,
     /// The authentication settings.

@@ -30,6 +30,7 @@
 //! `port.rs` accepts connections and checks the permission, and `router.rs` passes each request to
 //! `status.rs`, `changes.rs`, or `backup.rs`. `contacts.rs` learns the other members' ports.
 
+mod alarm;
 mod backup;
 mod changes;
 mod contacts;

@@ -182,7 +182,8 @@ pub(crate) fn trouble_messages(raft: &Raft) -> Vec<String> {
 pub(crate) async fn why_unhealthy(raft: &Raft) -> Option<String> {
     // A condition that names a peer is reported by that peer, and doesn't count against this node.
     let is_own = |trouble: &Trouble| trouble.node().is_none_or(|node| node == raft.id());
-    if let Some(trouble) = raft.troubles().into_iter().find(is_own) {
+    let trouble = raft.blocking_trouble().or_else(|| raft.troubles().into_iter().find(is_own));
+    if let Some(trouble) = trouble {
         return Some(trouble.to_string());
     }
     // The read would wait for a leader for longer than `raftctl` waits for us.

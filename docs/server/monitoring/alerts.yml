@@ -205,7 +205,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} reports the CORRUPT alarm"
-          description: "The members of {{ $labels.job }} have different data. Keep all data directories, and check whether RaftTwoHistories or RaftWritesLost is also firing before you replace a member. See docs/reference/alerts.md#raftddatacorrupt"
+          description: "A member of {{ $labels.job }} has stopped serving because its data is wrong. Keep all data directories, and check its log for the remedy. See docs/reference/alerts.md#raftddatacorrupt"
 
       - alert: RaftdDataDiffers
         expr: raftd_peers_with_different_data > 0
@@ -216,7 +216,7 @@ groups:
           description: "A corruption check on {{ $labels.instance }} found that another member's data differs from its own. Check its log to identify that member. See docs/reference/alerts.md#raftddatadiffers"
 
       - alert: RaftStatesDiffer
-        expr: raft_trouble{kind="other_state"} == 1
+        expr: raft_trouble{kind=~"other_state|wrong_state"} == 1
         labels:
           severity: critical
         annotations:
@@ -250,7 +250,7 @@ groups:
           description: "The cluster can't accept writes. Keep the data directory of the surviving member named in the logs, because it may be the only copy. See docs/reference/alerts.md#raftmajorityempty"
 
       - alert: RaftTwoHistories
-        expr: max by (job) (raft_trouble{kind=~"two_histories|other_cluster"}) == 1
+        expr: max by (job) (raft_trouble{kind=~"two_histories|second_cluster|other_cluster"}) == 1
         labels:
           severity: critical
         annotations:
@@ -267,12 +267,12 @@ groups:
           description: "The affected member can't vote until it catches up, which requires a quorum of the other voters. Start any members that are down. See docs/reference/alerts.md#raftdiskwentback"
 
       - alert: RaftWritesLost
-        expr: max by (job) (raft_trouble{kind="lost_writes"}) == 1
+        expr: max by (job) (raft_trouble{kind=~"lost_writes|missing_writes"}) == 1
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} has lost writes that may have been acknowledged"
-          description: "The member named in the logs still has the lost writes and has stopped serving clients. Keep its data directory. See docs/reference/alerts.md#raftwriteslost"
+          description: "The cluster has stopped serving. The member named in the logs still has the lost writes. Keep its data directory. See docs/reference/alerts.md#raftwriteslost"
 
       - alert: RaftLogDamaged
         expr: raft_storage_damaged_segments > 0
@@ -291,7 +291,7 @@ groups:
           description: "Without snapshots, the Raft log grows until the disk is full. Check the member's log for the reason. See docs/reference/alerts.md#raftsnapshotsfail"
 
       - alert: RaftHealthCondition
-        expr: raft_trouble{kind!~"waiting_for_founders|not_admitted|behind|cannot_catch_up|majority_empty|two_histories|other_cluster|set_back|lost_writes|other_state|unreadable_snapshot|state_machine_hangs"} == 1
+        expr: raft_trouble{kind!~"waiting_for_founders|not_admitted|behind|cannot_catch_up|majority_empty|two_histories|other_cluster|set_back|lost_writes|missing_writes|second_cluster|wrong_state|other_state|unreadable_snapshot|state_machine_hangs"} == 1
         for: 5m
         labels:
           severity: warning

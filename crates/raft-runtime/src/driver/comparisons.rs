@@ -1,20 +1,22 @@
-//! Takes fingerprints of the state, and compares them with those of the leader.
+//! Takes fingerprints of the state, and compares them with those of the other members.
 //!
 //! All members take them at the same entries: at powers of two while the log is young, and then
 //! where snapshots are due. A node whose fingerprints take long leaves out all but each second,
 //! fourth or eighth, so that members of different speeds still have some in common.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use raft_core::{Fingerprint, Index, NodeId, Time, Trouble};
+use raft_core::{Comparison, Fingerprint, Index, Time, Verdict};
 use raft_storage::{Applier, FIRST};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::driver::pool::Pool;
 use crate::driver::running::Running;
-use crate::shared::input::Input;
+use crate::shared::input::{Finding, Input};
 
 const FIRST_INDEX: u64 = 1024;
 
@@ -26,6 +28,12 @@ const SHARE: u32 = 50;
 
 const DOUBLINGS_MAX: u32 = 16;
 
+/// How often a node asks its peers about one fingerprint, unless one of them differs.
+const ATTEMPTS_MAX: u32 = 10;
+
+/// The pause between two attempts doubles up to this limit.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
 pub(crate) struct Comparisons {
     /// The distance of snapshots; zero if there is none.
     entries: u64,
@@ -35,17 +43,20 @@ pub(crate) struct Comparisons {
     state: Arc<State>,
 }
 
+#[derive(Default)]
 struct State {
     running: Weak<Running>,
     doublings: AtomicU32,
     is_hashing: AtomicBool,
+    /// Whether a task is about to make its first attempt.
     is_asking: AtomicBool,
+    /// How many tasks have begun to ask. Only the latest one tries again.
+    tasks: AtomicU32,
 }
 
 impl Comparisons {
     pub(crate) fn new(running: &Arc<Running>, entries: u64) -> Self {
-        let (doublings, is_hashing, is_asking) = Default::default();
-        let state = State { running: Arc::downgrade(running), doublings, is_hashing, is_asking };
+        let state = State { running: Arc::downgrade(running), ..State::default() };
         Self { entries, next: Index::ZERO, due_at: Time::ZERO, state: Arc::new(state) }
     }
 
@@ -105,36 +116,66 @@ impl State {
         }
         drop(all);
         if !self.is_asking.swap(true, Ordering::AcqRel) {
-            // The leader may be slower than this node.
-            let pause = running.timeouts.retry_interval + 2 * took;
-            tokio::spawn(async move {
-                sleep(pause).await;
-                self.is_asking.store(false, Ordering::Release);
-                compare(&running).await;
-            });
+            // The peers may be slower than this node.
+            tokio::spawn(self.ask(running.timeouts.retry_interval + 2 * took));
+        }
+    }
+
+    /// Compares until a quorum has confirmed the latest fingerprint and no member differs.
+    async fn ask(self: Arc<Self>, mut pause: Duration) {
+        let task = self.tasks.fetch_add(1, Ordering::AcqRel).wrapping_add(1);
+        sleep(pause).await;
+        self.is_asking.store(false, Ordering::Release);
+        for attempt in 1.. {
+            let Some(own) = self.running.upgrade() else { return };
+            let Comparison { verdict, differing, .. } = compare(&own).await;
+            let finding = match (verdict, differing.first()) {
+                (Verdict::Wrong, _) => Finding::Wrong,
+                (_, Some(peer)) => Finding::Differs(*peer),
+                (_, None) => Finding::Same,
+            };
+            let is_done = match finding {
+                Finding::Same => verdict == Verdict::Right || attempt >= ATTEMPTS_MAX,
+                Finding::Differs(_) => false,
+                Finding::Wrong => true,
+            };
+            if !own.inputs.push(Input::Compared(finding)) || is_done {
+                return;
+            }
+            drop(own);
+            pause = PAUSE_MAX.min(2 * pause);
+            sleep(pause).await;
+            if self.tasks.load(Ordering::Acquire) != task {
+                return;
+            }
         }
     }
 }
 
-async fn compare(own: &Running) -> Option<()> {
-    let peer = NodeId::new(own.shared.leader.load(Ordering::Acquire))?;
-    if peer == own.id {
-        // The followers report a difference from now on.
-        return own.inputs.push(Input::Compared(None)).then_some(());
+async fn compare(own: &Arc<Running>) -> Comparison {
+    let status = own.shared.status.borrow().clone();
+    // Without a leader, the nodes that respond may be a quorum of another lineage.
+    if status.leader.is_none() {
+        return Comparison::default();
     }
-    let theirs = own.describe(peer, false).await.ok()?;
-    // A new field changes the fingerprint.
-    (theirs.version == own.application_version).then_some(())?;
-    let (index, is_same) = own.description(false).fingerprints.iter().rev().find_map(|ours| {
-        theirs.fingerprints.iter().find(|it| it.0 == ours.0).map(|it| (it.0, it == ours))
-    })?;
-    let reason = format!(
-        "their states differ after entry {index}; make sure that `apply` is deterministic and that \
-         all nodes have the same initial state, then restart the diverged nodes with empty disks \
-         and databases"
-    );
-    let trouble = (!is_same).then(|| Box::new(Trouble::OtherState { peer, reason }));
-    own.inputs.push(Input::Compared(trouble)).then_some(())
+    let mut asked = JoinSet::new();
+    for peer in status.membership.members().keys().copied().filter(|peer| *peer != own.id) {
+        let own = Arc::clone(own);
+        asked.spawn(async move {
+            let theirs = own.describe(peer, false).await.ok()?;
+            // A new field changes the fingerprint.
+            (theirs.version == own.application_version).then_some((peer, theirs.fingerprints))
+        });
+    }
+    let mut hashes = BTreeMap::new();
+    while let Some(response) = asked.join_next().await {
+        hashes.extend(response.ok().flatten());
+    }
+    let mut ours = own.shared.health.fingerprints.lock().clone();
+    // A snapshot of the leader may have replaced the backup that this replica began with.
+    ours.retain(|(index, _)| *index != FIRST.index);
+    hashes.insert(own.id, ours);
+    Comparison::of(own.id, &status.membership, &hashes)
 }
 
 #[cfg(test)]

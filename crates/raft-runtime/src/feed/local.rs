@@ -130,9 +130,10 @@ impl Raft {
 
     /// Succeeds if this replica can continue from a position.
     pub(crate) async fn confirm(&self, position: Position) -> Result<(), FeedError> {
+        self.must_serve_reads()?;
         let place = || self.node.log.pulse.effects().place(position.0);
         // Only a replica that has all acknowledged entries can call a position foreign.
-        if place() == Placing::Unknown || self.node.allows_downgrade {
+        if place() == Placing::Unknown {
             self.catch_up().await?;
         }
         match place() {
@@ -144,10 +145,6 @@ impl Raft {
 
     /// A database may be ahead of the replay of its log, so a barrier alone is not enough.
     async fn catch_up(&self) -> Result<(), ReadError> {
-        if self.node.allows_downgrade {
-            let reason = "the change feed is not available while this node allows a downgrade";
-            return Err(ReadError::Refused { reason: reason.to_owned() });
-        }
         let (deadline, after) = (self.deadline(), self.operation_timeout);
         let index = self.barrier(Consistency::Linearizable).await?;
         let waited = timeout_at(deadline, self.wait_for_effects(index)).await;
@@ -164,6 +161,7 @@ impl Raft {
             }
             tokio::select! {
                 () = applies => {}
+                error = self.stops_serving() => return Err(error),
                 _ = ended.wait_for(Option::is_some) => return Err(ReadError::Stopped),
             }
         }
@@ -173,6 +171,7 @@ impl Raft {
     /// are read from the disk, so this also waits until the entry is durable.
     pub(crate) async fn page(&self, position: Position) -> Result<Bytes, FeedError> {
         self.wait_durable(position.index().next()).await?;
+        self.must_serve_reads()?;
         self.node.log.page(position.0).await.map_err(|error| match error {
             NoPage::Compacted => FeedError::Compacted,
             NoPage::Stopped => ReadError::Stopped.into(),

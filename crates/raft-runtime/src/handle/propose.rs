@@ -9,7 +9,7 @@ use std::slice;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use raft_core::{Payload, SessionError, Time};
+use raft_core::{Outcome, Payload, SessionError, Time};
 use raft_net::RequestError;
 use raft_storage::seal_command;
 use tokio::time::{Instant, timeout_at};
@@ -185,13 +185,21 @@ impl Raft {
         result.map_err(|error| self.explained(error))
     }
 
-    /// Names the cause of an error if the other members refuse this node.
+    /// Names the cause of an error if this node is proven wrong, refused, or waiting to start.
     pub(super) fn explained(&self, error: WriteError) -> WriteError {
+        if error.outcome() == Outcome::NotApplied
+            && let Err(not_serving) = self.must_serve_writes()
+        {
+            return not_serving;
+        }
         match (&error, self.node.shared.refusal()) {
             (
                 WriteError::NoLeader | WriteError::Transferring | WriteError::TimedOut { .. },
                 Some(reason),
             ) => WriteError::NotAdmitted { reason },
+            (WriteError::NoLeader, None) => {
+                self.why_not_started().map_or(error, |reason| WriteError::NotServing { reason })
+            }
             _ => error,
         }
     }
@@ -229,6 +237,9 @@ impl Raft {
         };
         let is_repeatable = payload.session().is_some() || payload.named_session().is_some();
         loop {
+            if let Err(error) = self.must_serve_writes() {
+                return Err(if may_be_applied { WriteError::Dropped } else { error });
+            }
             let attempt_ends = if is_repeatable {
                 deadline.min(began + self.node.timeouts.attempt_timeout)
             } else {

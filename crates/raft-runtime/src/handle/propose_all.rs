@@ -71,6 +71,9 @@ impl Raft {
             if left.is_empty() {
                 return results;
             }
+            if let Err(error) = self.must_serve_writes() {
+                break error;
+            }
             let Some(mut answers) = self.attempt(left, deadline).await else {
                 break WriteError::Overloaded;
             };

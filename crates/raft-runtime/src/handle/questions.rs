@@ -27,6 +27,7 @@ impl Raft {
             .await
             .ok()?
             .ok()?;
+        self.must_serve_reads().ok()?;
         self.with_applier(move |applier| applier.kept_answer(tag)).await.ok()?
     }
 }

@@ -137,6 +137,7 @@ impl Raft {
     }
 
     pub(super) fn check(&self, command: &[u8]) -> Result<(), WriteError> {
+        self.must_serve_writes()?;
         self.check_command.map_or(Ok(()), |check| check(command))
     }
 
@@ -244,11 +245,11 @@ impl Raft {
     /// Waits, within the time limit, until the local state is one that the group has had.
     async fn await_readable(&self) -> Result<(), ReadError> {
         let from = self.readable_from();
-        if self.applied_index() >= from {
-            return Ok(());
+        if self.applied_index() < from && !self.is_proven_wrong() {
+            let waited = timeout_at(self.deadline(), self.wait_applied(from)).await;
+            waited.unwrap_or(Err(ReadError::TimedOut { after: self.operation_timeout }))?;
         }
-        let waited = timeout_at(self.deadline(), self.wait_applied(from)).await;
-        waited.unwrap_or(Err(ReadError::TimedOut { after: self.operation_timeout }))
+        self.must_serve_reads()
     }
 
     /// Calls `look` while no command is being applied, and passes it the ID of the last applied
@@ -294,6 +295,8 @@ impl Raft {
         query: Query,
     ) -> Result<Response, ReadError> {
         let result = self.read_until_deadline(consistency, query).await;
+        // The replica may have been proven wrong while the read was waiting.
+        self.must_serve_reads()?;
         result.map_err(|error| match (&error, self.exclusion()) {
             (ReadError::NoLeader | ReadError::TimedOut { .. }, Some(reason)) => {
                 ReadError::NotAdmitted { reason }
@@ -313,6 +316,7 @@ impl Raft {
             self.await_readable().await?;
         }
         loop {
+            self.must_serve_reads()?;
             let query = query.clone();
             let read = |ticket| match consistency.read_mode() {
                 Some(consistency) => Input::Read { ticket, query, consistency },
@@ -359,14 +363,15 @@ impl Raft {
         .await
     }
 
-    /// Waits for one retry interval, and until a leader is known or this node is removed. `false`
-    /// if the deadline has passed.
+    /// Waits for one retry interval, and until a leader is known or this node is removed or proven
+    /// wrong. `false` if the deadline has passed.
     pub(crate) async fn wait_for_leader(&self, deadline: Instant) -> bool {
         let mut status = self.node.shared.status();
         let pause = Instant::now() + self.node.timeouts.retry_interval;
         let _ = timeout_at(deadline.min(pause), status.changed()).await;
         let is_removed = || self.node.shared.health.seems_removed.load(Ordering::Acquire);
-        let led = status.wait_for(|status| status.leader.is_some() || is_removed());
+        let led =
+            status.wait_for(|it| it.leader.is_some() || is_removed() || self.is_proven_wrong());
         timeout_at(deadline, led).await.is_ok() && Instant::now() < deadline
     }
 
@@ -506,6 +511,13 @@ impl Raft {
         self.node.ended.borrow().as_ref().map(|end| end.reason.clone())
     }
 
+    /// Sets whether this node keeps running when it finds that it was removed. Turn this on while
+    /// your application is asking the group to add the node again. By default, such a node stops
+    /// with [`Halted::Removed`](crate::Halted::Removed).
+    pub fn keep_running_if_removed(&self, may_return: bool) {
+        self.node.shared.health.may_return.store(may_return, Ordering::Release);
+    }
+
     /// Returns the active health conditions, which the API calls *troubles*. A healthy node has
     /// none.
     ///
@@ -525,20 +537,6 @@ impl Raft {
     /// A node that can't catch up reports [`Trouble::CannotCatchUp`].
     pub fn catch_up_progress(&self) -> Option<CatchUp> {
         *self.node.shared.health.catch_up.lock()
-    }
-
-    /// Why this node cannot get an answer from its group, if that is known.
-    pub(crate) fn exclusion(&self) -> Option<String> {
-        // A stray member of another history must not stop a group that works.
-        let excludes = |trouble: &Trouble| {
-            if matches!(trouble, Trouble::TwoHistories { .. } | Trouble::OtherState { .. }) {
-                self.leader().is_none()
-            } else {
-                trouble.node() == Some(self.id())
-            }
-        };
-        let trouble = self.troubles().into_iter().find(excludes);
-        self.node.shared.refusal().or_else(|| trouble.map(|trouble| trouble.to_string()))
     }
 
     /// Asks the node for its current status, which can be newer than the last one published by

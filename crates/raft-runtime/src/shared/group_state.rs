@@ -53,6 +53,12 @@ pub(crate) struct Shared {
 pub(crate) struct Health {
     pub(crate) awaits_vote: AtomicBool,
     pub(crate) seems_removed: AtomicBool,
+    /// Whether one of the published troubles stops this replica from serving.
+    pub(crate) is_proven_wrong: AtomicBool,
+    /// Notified when `is_proven_wrong` is set.
+    pub(crate) proofs: Notify,
+    /// Whether the node keeps running after its removal, because it may be added again.
+    pub(crate) may_return: AtomicBool,
     pub(crate) unhealthy: Mutex<Vec<NodeId>>,
     /// The last fingerprints of the state, ascending.
     pub(crate) fingerprints: Mutex<Vec<(Index, u64)>>,
@@ -97,8 +103,13 @@ impl Shared {
 
     /// Publishes the troubles of the node, and returns the earlier ones.
     pub(crate) fn replace_troubles(&self, troubles: Vec<Trouble>) -> Vec<Trouble> {
-        let mut published = self.troubles.lock();
-        std::mem::replace(&mut published, troubles)
+        let is_wrong = troubles.iter().any(Trouble::stops_serving);
+        let before = std::mem::replace(&mut *self.troubles.lock(), troubles);
+        self.health.is_proven_wrong.store(is_wrong, Ordering::Release);
+        if is_wrong {
+            self.health.proofs.notify_waiters();
+        }
+        before
     }
 
     /// Records a refusal, or with `None` that a peer accepted this node.

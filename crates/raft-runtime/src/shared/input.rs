@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raft_core::{
     Applied, Captured, ChangeRequest, FatalError, Fetched, Loaded, NodeId, Payload, Persisted,
-    ReadMode, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Trouble,
+    ReadMode, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time,
 };
 use raft_net::TransportEvent;
 use raft_storage::{Applier, Query, StorageError};
@@ -47,8 +47,9 @@ pub(crate) enum Input {
     MetLeader(NodeId, Likeness),
     /// Why the fetch has failed whose receipt follows.
     FetchFailed(FetchFailure),
-    /// The leader has the same fingerprint, or with a trouble another one.
-    Compared(Option<Box<Trouble>>),
+    Compared(Finding),
+    /// The operator accepts the data of this replica, although it's proven wrong.
+    Resume(oneshot::Sender<()>),
     Fetched(Box<Fetched>),
     Snapshot(SnapshotAnswer),
     /// Asks the group to take a snapshot and to drop as much of its log as possible.
@@ -70,6 +71,13 @@ pub(crate) enum Input {
     /// The application wants this node not to lead (`true`), or allows it again (`false`).
     AvoidLeading(bool),
     AllowFounding,
+    /// The start procedure has changed its decision, or the obstacle that it names.
+    StartDecided {
+        may_bootstrap: bool,
+        obstacle: Option<String>,
+    },
+    /// The transport has refused a caller that may be a later member. The text is for the operator.
+    RefusedCall(String),
     /// Asks the replica to find out from this node, which isn't a peer, whether it was removed.
     AskIfRemoved(NodeId),
     DiskFailed(Arc<StorageError>),
@@ -77,6 +85,16 @@ pub(crate) enum Input {
     /// The name of the thread and the message of its panic.
     Panicked(&'static str, String),
     Stop,
+}
+
+/// What a comparison has found out about the state of this replica.
+#[derive(Debug)]
+pub(crate) enum Finding {
+    /// No member is known to have another state.
+    Same,
+    /// This member has another state, but this replica's isn't proven wrong.
+    Differs(NodeId),
+    Wrong,
 }
 
 /// A request to transfer leadership.

@@ -173,19 +173,21 @@ impl<S: State> Replicated<S> {
     ///
     /// # Errors
     ///
-    /// Returns [`ReadError::Stopped`] if the node stops first.
+    /// Returns a [`ReadError`] if the node stops first, or its data is proven wrong.
     pub async fn wait_for<T>(&self, mut look: impl FnMut(&S) -> Option<T>) -> Result<T, ReadError> {
         self.raft.wait_applied(self.raft.readable_from()).await?;
         let mut ended = self.raft.node.ended.clone();
         loop {
             // The waiter is registered before the check, so that no change in between is missed.
             let changed = self.state.changed();
+            self.raft.must_serve_reads()?;
             let found = self.state.read().await.map(|state| look(&state));
             if let Some(found) = found.ok_or(ReadError::Stopped)? {
                 return Ok(found);
             }
             tokio::select! {
                 () = changed => {}
+                error = self.raft.stops_serving() => return Err(error),
                 _ = ended.wait_for(Option::is_some) => return Err(ReadError::Stopped),
             }
         }

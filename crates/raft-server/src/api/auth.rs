@@ -53,7 +53,9 @@ impl Api {
         if access != Access::Open {
             self.0.must_have_right_data()?;
         }
-        self.0.linearizable_for(access, caller).await?;
+        if access != Access::Open || !self.0.raft.is_proven_wrong() {
+            self.0.linearizable_for(access, caller).await?;
+        }
         Ok(self.0.header(self.0.store.revision()))
     }
 }

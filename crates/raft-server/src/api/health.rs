@@ -139,8 +139,8 @@ impl Api {
     }
 
     fn serving(&self) -> pb::HealthCheckResponse {
-        let is_removed = self.0.is_removed();
-        status(if is_removed { ServingStatus::NotServing } else { ServingStatus::Serving })
+        let is_out = self.0.is_removed() || self.0.raft.is_proven_wrong();
+        status(if is_out { ServingStatus::NotServing } else { ServingStatus::Serving })
     }
 }
 
@@ -153,7 +153,8 @@ impl Health for Api {
         if self.0.is_removed() {
             return Err("this member was removed from the cluster".to_owned());
         }
-        if let Some(message) = self.0.excluding_trouble().or_else(|| self.0.why_unreliable()) {
+        let blocked = self.0.raft.blocking_trouble().map(|trouble| self.0.message(&trouble));
+        if let Some(message) = blocked.or_else(|| self.0.why_unreliable()) {
             return Err(message);
         }
         self.0.log.linearizable().await.map_err(|status| status.message().to_owned())

@@ -13,7 +13,7 @@ use super::Api;
 use super::backup::{self, BackupFormat, BackupStream};
 use crate::auth::{Caller, Opener};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION, PRODUCT_VERSION};
-use crate::member::corruption_check::{HASH_OF_IDS, hash};
+use crate::member::corruption_check::hash;
 use crate::member::{defrag, trouble};
 
 #[async_trait]
@@ -128,19 +128,13 @@ impl Maintenance for Api {
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
-        let is_of_ids = request.metadata().contains_key(HASH_OF_IDS);
-        let large = if is_of_ids { Large::Ids } else { Large::Bytes };
-        let hashed = hash(&self.0, request.into_inner().revision, large).await?;
-        let mut response = Response::new(pb::HashKvResponse {
+        let hashed = hash(&self.0, request.into_inner().revision, Large::Bytes).await?;
+        Ok(Response::new(pb::HashKvResponse {
             header: self.0.header(self.0.store.revision()),
             hash: hashed.hash,
             compact_revision: hashed.compacted,
             hash_revision: hashed.revision,
-        });
-        if is_of_ids {
-            response.metadata_mut().insert(HASH_OF_IDS, MetadataValue::from_static("true"));
-        }
-        Ok(response)
+        }))
     }
 
     async fn snapshot(

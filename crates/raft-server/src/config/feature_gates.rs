@@ -1,22 +1,17 @@
 //! Reads `--feature-gates`, with which etcd 3.6 replaced many of its `--experimental-…` switches.
 //!
-//! Two gates turn on comparisons of the data. Most others are the new name of a flag that has no
-//! effect here, and get the same warning as that flag.
+//! Most gates are the new name of a flag that has no effect here, and get the same warning as that
+//! flag.
 
 use super::addresses::words;
 use super::flag_table::flag;
 use super::go_flags::{Parsed, switch};
 use super::ignored_flags::INEFFECTIVE;
 
-/// The gates that this server implements.
-#[derive(Default)]
-pub(super) struct FeatureGates {
-    pub(super) initial_corrupt_check: bool,
-    pub(super) compact_hash_check: bool,
-}
-
 /// Gates without effect, each with the flag in [`INEFFECTIVE`] that it replaced.
-const FORMER_FLAGS: [(&str, &str); 5] = [
+const FORMER_FLAGS: [(&str, &str); 7] = [
+    ("CompactHashCheck", "compact-hash-check-enabled"),
+    ("InitialCorruptCheck", "initial-corrupt-check"),
     ("LeaseCheckpoint", "enable-lease-checkpoint"),
     ("LeaseCheckpointPersist", "enable-lease-checkpoint-persist"),
     ("SetMemberLocalAddr", "set-member-localaddr"),
@@ -25,9 +20,8 @@ const FORMER_FLAGS: [(&str, &str); 5] = [
 ];
 
 /// Reads the gates, and warns about each one that asks for something this server doesn't do.
-pub(super) fn feature_gates(parsed: &mut Parsed, warnings: &mut Vec<String>) -> FeatureGates {
+pub(super) fn feature_gates(parsed: &mut Parsed, warnings: &mut Vec<String>) {
     let text = parsed.text("feature-gates").unwrap_or_default().to_owned();
-    let mut gates = FeatureGates::default();
     for word in words(&text) {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         let Some(is_on) = switch(value.trim()) else {
@@ -38,19 +32,14 @@ pub(super) fn feature_gates(parsed: &mut Parsed, warnings: &mut Vec<String>) -> 
             ));
             continue;
         };
-        match name.trim() {
-            "InitialCorruptCheck" => gates.initial_corrupt_check = is_on,
-            "CompactHashCheck" => gates.compact_hash_check = is_on,
-            other => match fixed_behavior(other) {
-                Some((behavior, _)) if behavior == is_on => {}
-                Some((_, why)) => {
-                    warnings.push(format!("--feature-gates: {word} has no effect: {why}"));
-                }
-                None => warnings.push(format!("--feature-gates: {word} has no effect")),
-            },
+        match fixed_behavior(name.trim()) {
+            Some((behavior, _)) if behavior == is_on => {}
+            Some((_, why)) => {
+                warnings.push(format!("--feature-gates: {word} has no effect: {why}"))
+            }
+            None => warnings.push(format!("--feature-gates: {word} has no effect")),
         }
     }
-    gates
 }
 
 /// The value of a gate that describes what this server always does, and the reason.
@@ -72,11 +61,8 @@ mod tests {
 
     #[test]
     fn repeated_flags_add_up_as_in_etcd() {
-        let config = with_gates(&["InitialCorruptCheck=true", "CompactHashCheck=true"]);
-        assert!(config.checks.at_start && config.checks.interval.is_some());
-        assert_eq!(config.warnings, [""; 0]);
-        let overridden = with_gates(&["InitialCorruptCheck=true", "InitialCorruptCheck=false"]);
-        assert!(!overridden.checks.at_start);
+        let config = with_gates(&["InitialCorruptCheck=false", "CompactHashCheck=false"]);
+        assert_eq!(config.warnings.len(), 2);
     }
 
     #[test]

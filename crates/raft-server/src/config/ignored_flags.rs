@@ -19,6 +19,9 @@ pub(super) const INEFFECTIVE: &[(&str, Kind, &str, &str)] = &[
         "false",
         "raftd doesn't lock memory; disable swap on this machine instead",
     ),
+    ("initial-corrupt-check", Switch, "true", COMPARISON),
+    ("compact-hash-check-enabled", Switch, "true", COMPARISON),
+    ("compact-hash-check-time", Time, "1m", COMPARISON),
     ("compaction-batch-limit", Value, "1000", COMPACTION),
     ("compaction-sleep-interval", Time, "10ms", COMPACTION),
     (
@@ -102,6 +105,7 @@ pub(super) const INEFFECTIVE: &[(&str, Kind, &str, &str)] = &[
 
 const MEMORY: &str = "raftd keeps keys in memory and has no bbolt database";
 const COMPACTION: &str = "raftd compacts in one quick step, not in batches";
+const COMPARISON: &str = "members always compare their data";
 const FILES: &str =
     "raftd automatically deletes old log and snapshot files once they aren't needed";
 const QUORUM: &str = "a new member doesn't count toward quorum until it has caught up";

@@ -82,8 +82,7 @@ fn derived(name: &str, config: &Config) -> Option<String> {
             kept + if config.compacts_to_fit { ", as far as the quota allows" } else { "" }
         }
         "quota-backend-bytes" => limit(config.quota),
-        "initial-corrupt-check" => config.checks.at_start.to_string(),
-        "corrupt-check-time" => never(config.checks.interval),
+        "corrupt-check-time" => never(Some(config.comparison_interval)),
         "max-request-bytes" => config.max_request_bytes.to_string(),
         "max-txn-ops" => config.max_txn_ops.to_string(),
         "max-concurrent-streams" => limit(clients.streams_max),

@@ -455,23 +455,14 @@ fn missing_protection_is_warned_about() {
     assert!(warning.contains("can read or change data"), "{warning}");
 }
 
-/// The data of members is compared when etcd would, whichever way that is asked for.
 #[test]
-fn comparisons_of_data_are_asked_for_as_with_etcd() {
-    let checks = |flags: &[&str]| {
-        let checks = good(flags).checks;
-        (checks.at_start, checks.interval.map(|interval| interval.as_secs()))
-    };
-    assert_eq!(checks(&[]), (false, None));
-    assert_eq!(checks(&["--initial-corrupt-check"]), (true, None));
-    assert_eq!(checks(&["--corrupt-check-time=4h"]), (false, Some(4 * 3600)));
-    assert_eq!(checks(&["--corrupt-check-time=0s"]), (false, None));
-    assert_eq!(checks(&["--compact-hash-check-enabled"]), (false, Some(60)));
-    assert_eq!(checks(&["--compact-hash-check-time=5s"]), (false, None));
-    let gates = "--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true";
-    assert_eq!(checks(&[gates, "--compact-hash-check-time=5s"]), (true, Some(5)));
-    let other = good(&["--feature-gates=InitialCorruptCheck=false,Other=true"]);
-    assert!(!other.checks.at_start);
+fn no_flag_makes_comparisons_of_data_rarer() {
+    let seconds = |flag| good(&[flag]).comparison_interval.as_secs();
+    assert_eq!(seconds("--corrupt-check-time=5s"), 5);
+    for flag in ["--corrupt-check-time=4h", "--corrupt-check-time=0", "--initial-corrupt-check=0"] {
+        assert_eq!(seconds(flag), 30);
+    }
+    let other = good(&["--feature-gates=InitialCorruptCheck=true,Other=true"]);
     assert_eq!(other.warnings, ["--feature-gates: Other=true has no effect"]);
     let wrong = violation(&["--feature-gates=InitialCorruptCheck"]);
     assert!(
@@ -545,7 +536,7 @@ fn the_flags_of_kubeadm_are_obeyed() {
     ]);
     assert_eq!(config.warnings, [""; 0]);
     assert_eq!(texts(&config.listen_metrics_urls), ["http://127.0.0.1:2381"]);
-    assert!(config.checks.at_start && config.ports.client_cert_auth);
+    assert!(config.ports.client_cert_auth);
 }
 
 /// Values at which etcd takes its default, and lists with a comma too many.
@@ -646,7 +637,7 @@ const HTTPS: &[&str] =
     &["--listen-client-urls=https://127.0.0.1:1", "--advertise-client-urls=https://127.0.0.1:1"];
 
 /// A command line that breaks one rule, and how the sentence about it begins.
-const RULES: [(&[&str], &str); 52] = [
+const RULES: [(&[&str], &str); 51] = [
     (&["--name="], "--name is empty; use a value such as --name=n1"),
     (&["--name=a b"], "--name \"a b\" is invalid: commas, equals signs, slashes, and spaces"),
     (&["--listen-peer-urls=localhost:1"], "--listen-peer-urls: \"localhost:1\" has no scheme"),

@@ -102,7 +102,7 @@ pub(super) fn check(mut parsed: Parsed, warnings: &mut Vec<String>) -> Checked {
         cors: allowed(&parsed, "cors"),
         host_whitelist: allowed(&parsed, "host-whitelist"),
         has_extensive_metrics: has_extensive_metrics(&mut parsed),
-        checks: checks(&mut parsed, warnings),
+        comparison_interval: comparison_interval(&mut parsed, warnings),
         sync_mode: sync_mode(&mut parsed, warnings),
         users: users(&mut parsed, warnings),
         accept_data_loss: accept_data_loss(&parsed, warnings),
@@ -350,38 +350,12 @@ const REQUEST_BYTES: (u64, u64) = (1024, 1 << 30);
 /// The range of the entry counts for snapshots. The upper end is so large that it means never.
 const SNAPSHOT_ENTRIES: (u64, u64) = (1, 1 << 40);
 
-/// When members compare their data to detect corruption.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DataChecks {
-    /// Whether to compare once after startup. Off by default.
-    pub at_start: bool,
-    /// The time between periodic comparisons. By default, there are none.
-    pub interval: Option<Duration>,
+/// The flags can make members compare their data more often, but never less.
+fn comparison_interval(parsed: &mut Parsed, warnings: &mut Vec<String>) -> Duration {
+    feature_gates(parsed, warnings);
+    let asked = time(parsed, "corrupt-check-time", COMPARISON_INTERVAL);
+    asked.filter(|time| !time.is_zero()).unwrap_or(Duration::MAX).min(COMPARISON_INTERVAL)
 }
 
-/// Reads the flags. etcd compares at two occasions, on a timer and at compacted revisions, with a
-/// flag for each; here both are the same comparison, made as often as the more frequent one.
-fn checks(parsed: &mut Parsed, warnings: &mut Vec<String>) -> DataChecks {
-    let gates = feature_gates(parsed, warnings);
-    let initial = gates.initial_corrupt_check || parsed.is_on("initial-corrupt-check");
-    let compact = gates.compact_hash_check || parsed.is_on("compact-hash-check-enabled");
-    let on_timer =
-        time(parsed, "corrupt-check-time", Duration::ZERO).filter(|time| !time.is_zero());
-    let at_compactions = time(parsed, "compact-hash-check-time", COMPACT_TIME);
-    let why = match at_compactions {
-        None if compact => {
-            Some("is zero or negative, so the check never runs; use a value such as 1m")
-        }
-        Some(time) if !compact && time != COMPACT_TIME => {
-            Some("has no effect without --compact-hash-check-enabled")
-        }
-        Some(_) | None => None,
-    };
-    warnings.extend(why.map(|why| format!("--compact-hash-check-time {why}")));
-    let at_compactions = at_compactions.filter(|_| compact);
-    let interval = on_timer.into_iter().chain(at_compactions).min();
-    DataChecks { at_start: initial, interval }
-}
-
-/// The default of `--compact-hash-check-time`, as in etcd.
-const COMPACT_TIME: Duration = Duration::from_mins(1);
+/// The default and the maximum of `--corrupt-check-time`.
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(30);

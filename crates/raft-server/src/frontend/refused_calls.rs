@@ -100,13 +100,14 @@ impl Call {
     }
 }
 
-/// Whether a reply is the error `no leader` and nothing else.
+/// Whether a reply is the error `no leader`, or that of a stopped member, and nothing else.
 pub(super) fn is_no_leader(reply: &Reply) -> bool {
     let Reply::Http(response) = reply else { return false };
     let status = Status::from_header_map(response.headers());
     status.is_some_and(|status| {
         EtcdError::from_status(&status) == Some(EtcdError::NoLeader)
             || status.message() == NO_LEADER_YET
+            || raft_api::is_not_serving(&status)
     })
 }
 

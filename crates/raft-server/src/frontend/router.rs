@@ -129,7 +129,7 @@ impl Router {
                 return Box::pin(async { Reply::Http(error.into_http()) });
             }
         }
-        if self.member.log.is_isolated()
+        if (self.member.log.is_isolated() || self.member.raft.is_proven_wrong())
             && let Some(call) = Call::identify(Instant::now(), client.from, &incoming)
         {
             return Box::pin(Arc::clone(self).send_on(call, incoming, client.clone()));
@@ -137,7 +137,7 @@ impl Router {
         self.answer_grpc(incoming, client)
     }
 
-    /// Answers a Go client at an isolated member, as `refused_calls.rs` explains.
+    /// Answers a Go client at an isolated or stopped member, as `refused_calls.rs` explains.
     async fn send_on(
         self: Arc<Self>,
         call: Call,

@@ -1,7 +1,8 @@
 //! Alarms: those that this member detects itself, and those that clients raise.
 //!
 //! The alarms of clients are cluster flags in the log (`cluster_flag.rs`), so they are the same on
-//! all members and last until they are disarmed, as with etcd.
+//! all members and last until they are disarmed, as with etcd. A member raises CORRUPT only for
+//! itself, while its data is proven wrong. Disarming that alarm accepts the data.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,9 @@ impl Member {
         }
         let raised = self.announced.flags().into_iter().filter_map(|flag| match flag {
             ClusterFlag::Alarm { member, alarm } => Some((member, alarm)),
-            ClusterFlag::Downgrade { .. } | ClusterFlag::Backups { .. } => None,
+            ClusterFlag::Downgrade { .. }
+            | ClusterFlag::Backups { .. }
+            | ClusterFlag::Jumped { .. } => None,
         });
         raised.collect()
     }
@@ -37,10 +40,10 @@ impl Member {
     /// All alarms: those that this member detects itself, and those that clients raised.
     pub(crate) fn alarms(&self) -> BTreeSet<(u64, AlarmType)> {
         let lacks_space = self.quota.has_alarm() || !self.raft.metrics().has_disk_room();
-        let own = [(lacks_space, AlarmType::Nospace), (self.corrupt.is_set(), AlarmType::Corrupt)];
+        let is_wrong = self.raft.is_proven_wrong();
+        let own = [(lacks_space, AlarmType::Nospace), (is_wrong, AlarmType::Corrupt)];
         let own = own.into_iter().filter(|(is_raised, _)| *is_raised);
-        let others = self.members_with_other_data().into_iter().map(|id| (id, AlarmType::Corrupt));
-        own.map(|(_, alarm)| (self.id(), alarm)).chain(others).chain(self.raised_alarms()).collect()
+        own.map(|(_, alarm)| (self.id(), alarm)).chain(self.raised_alarms()).collect()
     }
 
     /// Lists, raises or disarms alarms, and returns the affected ones.
@@ -84,21 +87,24 @@ impl Member {
                 let is_all = is_any && member_id == 0;
                 let is_meant = |raised: &(u64, AlarmType)| is_all || *raised == (member_id, alarm);
                 let meant: Vec<_> = raised.iter().copied().filter(is_meant).collect();
-                if !has_quorum && !meant.is_empty() {
+                // Disarming the alarm of another member does not clear that of this one.
+                let is_own = member_id == 0 || member_id == self.id();
+                let resumes = is_own
+                    && (is_any || alarm == AlarmType::Corrupt)
+                    && self.raft.is_proven_wrong();
+                if resumes {
+                    self.corrupt.set(false).await;
+                    self.raft.resume_serving().await.map_err(|error| read_refused(&error))?;
+                } else if !has_quorum && !meant.is_empty() {
                     return Err(EtcdError::NoLeader.into());
                 }
                 for (done, (member, alarm)) in meant.into_iter().enumerate() {
                     let written = self.clear_flag(&ClusterFlag::Alarm { member, alarm }).await;
                     written
-                        .map_err(|error| if done > 0 { partly_applied(error) } else { error })?;
+                        .map_err(|it| if resumes || done > 0 { partly_applied(it) } else { it })?;
                 }
                 if is_any || alarm == AlarmType::Nospace {
                     self.quota.disarm();
-                }
-                // Disarming the alarm of another member does not clear that of this one.
-                let is_own = member_id == 0 || member_id == self.id();
-                if is_own && (is_any || alarm == AlarmType::Corrupt) {
-                    self.set_corrupt(false).await;
                 }
                 all.retain(|listed| is_meant(listed) || is_own && !raised.contains(listed));
                 all

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use raft_api::prost::Message as _;
-use raft_archive::{History, Location, Tail, Task};
+use raft_archive::{History, Tail, Task};
 use raft_backup::{Encoder, Header};
 use raft_runtime::{
     Consistency, NodeId, Raft, SnapshotSource, StateMachine as _, Term, probe, request_as_guest,
@@ -48,7 +48,6 @@ impl driver::Member for Member {
         state.revision = self.store.revision();
         state.state_bytes = self.store.bytes();
         state.origin = format!("{} of cluster {:x}", self.config.name, self.cluster_id);
-        state.is_corrupt = self.must_have_right_data().is_err();
         state
     }
 
@@ -118,10 +117,6 @@ impl driver::Member for Member {
 
     fn record(&self, decision: String) {
         self.decisions.record(decision);
-    }
-
-    fn restore_advice(&self, location: &Location) -> String {
-        format!("run raftd restore {location}; see docs/server/restore.md")
     }
 }
 

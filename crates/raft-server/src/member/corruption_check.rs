@@ -1,176 +1,183 @@
-//! Compares the data of the members, and raises the alarm CORRUPT where it differs.
+//! Compares this member's data with that of the others, and stops serving if it's wrong.
 //!
-//! * Members that applied the same entries have the same hash at the same revision. Each member
-//!   compares its own data with that of the others and decides only about itself, so the alarm is
-//!   raised by the member whose data is wrong.
-//! * The member with the wrong data may not run these checks. So every member that sees a
-//!   difference also reports it in a metric, and keeps comparing until the difference is gone.
-//! * Members that do not answer, or are a little behind, count for neither side.
-//! * A member with values in files asks for a hash of their ids, which takes no read. Version 0.2
-//!   answers with the hash of the values, and does not confirm the request.
-//! * A member with the alarm serves no data and no backup, does not lead and is not ready. It keeps
-//!   the alarm, also over a restart, until it is disarmed or the data directory is replaced.
+//! The members compare in rounds. The leader starts one by hashing its store at its latest
+//! revision. Each follower then hashes its own store at that revision, so writes can go on, and a
+//! follower that lags just takes part later. Every member polls the hashes of the others over the
+//! peer port, and [`Comparison`] decides.
+//!
+//! * A member that has compacted in the meantime has another [`Point`], and counts for neither
+//!   side. The same goes for a member that is down or runs a release without these rounds.
+//! * The hash covers the IDs of large values instead of their bytes, so it reads no value file.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use http::HeaderValue;
-use raft_api::etcdserverpb::HashKvRequest;
-use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use raft_api::tonic::metadata::MetadataValue;
-use raft_api::tonic::{Request, Status};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use raft_api::prost::{self, Message};
+use raft_api::tonic::Status;
+use raft_core::{Comparison, Verdict};
 use raft_kv::{KeysHash, Large};
+use raft_runtime::{Consistency, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::auth::TOKEN;
 use crate::member::Member;
-use crate::member::fitness::Reason;
-use crate::member::peer_client::connect;
 use crate::store::protobuf::unanswered;
 use crate::store::turns::Work;
 
-/// The metadata of a request for a hash of ids, and of its answer.
-pub(crate) const HASH_OF_IDS: &str = "raftd-hash-of-ids";
+/// The topic under which a member serves its latest [`Hashed`].
+const TOPIC: &str = "raftd-hash";
 
-impl Member {
-    /// Raises or disarms the alarm of this member.
-    pub(crate) async fn set_corrupt(&self, is_corrupt: bool) {
-        self.fitness.set(&self.raft, Reason::Corrupt, is_corrupt);
-        self.corrupt.set(is_corrupt).await;
+/// The time between two rounds is at least this many times as long as a hash takes.
+const SHARE: u32 = 100;
+
+/// How often a member polls its peers in the shortest time between two rounds.
+const POLLS_PER_ROUND: u32 = 10;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What a hash covers. Only hashes of the same point are compared.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[prost(prost_path = "prost")]
+struct Point {
+    /// A random number that the leader draws for each round.
+    #[prost(fixed64, tag = "1")]
+    round: u64,
+    #[prost(int64, tag = "2")]
+    revision: i64,
+    #[prost(int64, tag = "3")]
+    compacted: i64,
+}
+
+/// A member's part in a round.
+#[derive(Clone, Copy, Message)]
+#[prost(prost_path = "prost")]
+struct Hashed {
+    #[prost(message, required, tag = "1")]
+    point: Point,
+    #[prost(uint64, tag = "2")]
+    hash: u64,
+}
+
+/// Stands for the hash of a store that lacks a revision which the leader has. Real hashes have 32
+/// bits.
+const NO_SUCH_REVISION: u64 = u64::MAX;
+
+/// Takes part in the rounds for as long as the member runs.
+pub(crate) async fn compare_data(member: Arc<Member>) {
+    let latest: Mutex<Option<Hashed>> = Mutex::default();
+    let mut requests = member.raft.serve_topic(TOPIC);
+    let serve = async {
+        while let Some(request) = requests.next().await {
+            let hashed = *latest.lock();
+            if let Some(hashed) = hashed {
+                request.respond(hashed.encode_to_vec());
+            }
+        }
+    };
+    tokio::select! {
+        () = serve => {}
+        never = take_part(&member, &latest) => match never {},
     }
 }
 
-/// Compares the data of the members at the configured times.
-pub(crate) async fn compare_data(member: Arc<Member>) {
-    let checks = member.config.checks;
-    if member.corrupt.is_set() {
+async fn take_part(member: &Member, latest: &Mutex<Option<Hashed>>) -> Infallible {
+    let (me, interval) = (member.raft.id(), member.config.comparison_interval);
+    let (mut next_round_at, mut stopped_in) = (Instant::now(), None);
+    // After a recovery, only the marker is left, and the node has to be told again.
+    while member.corrupt.is_set() && !member.raft.is_proven_wrong() {
+        if member.catch_up.once.is_set() {
+            member.raft.report_wrong_state();
+        }
+        sleep(member.config.heartbeat_interval).await;
+    }
+    loop {
+        sleep(member.config.heartbeat_interval.max(interval / POLLS_PER_ROUND)).await;
+        let membership = member.raft.metrics().status().membership;
+        let peers: Vec<_> = membership.members().keys().copied().filter(|it| *it != me).collect();
+        // Without a leader, the members that respond may be a quorum of another lineage.
+        let Some(leader) = member.raft.leader() else { continue };
+        let mut all = ask(member, &peers).await;
+        let own_round = latest.lock().map(|hashed| hashed.point.round);
+        let began = Instant::now();
+        let hashed = match all.get(&leader) {
+            Some(Hashed { point, .. }) if Some(point.round) != own_round => {
+                follow_round(member, *point).await
+            }
+            None if leader == me && began >= next_round_at && !peers.is_empty() => {
+                start_round(member).await
+            }
+            Some(_) | None => None,
+        };
+        if hashed.is_some() {
+            next_round_at = began + interval.max(SHARE * began.elapsed());
+            *latest.lock() = hashed;
+        }
+        all.extend(latest.lock().map(|own| (me, own)));
+        let round = all.get(&me).map(|own| own.point.round);
+        let is_complete = all.values().all(|hashed| Some(hashed.point.round) == round);
+        let by_member =
+            all.into_iter().map(|(node, it)| (node, vec![(it.point, it.hash)])).collect();
+        let comparison = Comparison::of(me, &membership, &by_member);
+        report_differences(member, &comparison, is_complete);
+        // If an operator accepts this member's data, only a later round stops it again.
+        if comparison.verdict == Verdict::Wrong && stopped_in != round {
+            stopped_in = round;
+            // `raftd recover` starts a new log, and only this marker tells it about the state.
+            member.corrupt.set(true).await;
+            member.raft.report_wrong_state();
+        }
+    }
+}
+
+/// Returns the latest hashes of the peers that respond.
+async fn ask(member: &Member, peers: &[NodeId]) -> BTreeMap<NodeId, Hashed> {
+    let raft = &member.raft.with_timeout(2 * member.config.election_timeout);
+    let responses = peers.iter().map(|peer| async move {
+        let response = raft.ask_member(*peer, TOPIC).await.ok()?;
+        Some((*peer, Hashed::decode(response).ok()?))
+    });
+    join_all(responses).await.into_iter().flatten().collect()
+}
+
+async fn start_round(member: &Member) -> Option<Hashed> {
+    hash_for(member, getrandom::u64().ok()?, 0).await
+}
+
+async fn follow_round(member: &Member, point: Point) -> Option<Hashed> {
+    // Afterward, this member has applied every entry that the leader's hash covers.
+    member.raft.barrier(Consistency::Linearizable).await.ok()?;
+    if member.store.revision() < point.revision {
+        return Some(Hashed { point, hash: NO_SUCH_REVISION });
+    }
+    hash_for(member, point.round, point.revision).await
+}
+
+async fn hash_for(member: &Member, round: u64, revision: i64) -> Option<Hashed> {
+    let KeysHash { hash, revision, compacted } = hash(member, revision, Large::Ids).await.ok()?;
+    Some(Hashed { point: Point { round, revision, compacted }, hash: hash.into() })
+}
+
+/// A difference is reported until a round is complete, which means that all members that respond
+/// have taken part in it.
+fn report_differences(member: &Member, comparison: &Comparison, is_complete: bool) {
+    let Comparison { verdict, differing, .. } = comparison;
+    let gauge = &member.metrics.differing_peers;
+    if !differing.is_empty() && gauge.value() == 0.0 && *verdict != Verdict::Wrong {
+        let members: Vec<_> = differing.iter().map(|node| format!("{:x}", node.get())).collect();
         tracing::error!(
-            "this member is not serving data, because an earlier check found that its copy has \
-             diverged from the other members' copies; see docs/server/repair.md#diverged-data"
+            members = members.join(" "),
+            "another member's data differs from this member's; see \
+             docs/server/repair.md#diverged-data"
         );
     }
-    member.catch_up.since_start.wait().await;
-    let mut differing = DifferingPeers::default();
-    if checks.at_start {
-        for _ in 0..START_ATTEMPTS_MAX {
-            if compare(&member, &mut differing).await {
-                break;
-            }
-            sleep(RETRY_INTERVAL).await;
-        }
+    if !differing.is_empty() || is_complete {
+        gauge.set_count(differing.len() as u64);
     }
-    while let Some(pause) = differing.next_check(checks.interval) {
-        sleep(pause).await;
-        compare(&member, &mut differing).await;
-    }
-}
-
-/// The members whose hash differed from this member's when they last responded.
-#[derive(Default)]
-struct DifferingPeers(BTreeSet<u64>);
-
-impl DifferingPeers {
-    /// Takes the hashes of all other members. A member that didn't respond keeps its last result,
-    /// and a member that has left the cluster is forgotten.
-    fn update(&mut self, own: u32, others: &[(u64, Option<u32>)]) {
-        let differs = |(id, hash): &&(u64, Option<u32>)| {
-            hash.map_or_else(|| self.0.contains(id), |hash| hash != own)
-        };
-        self.0 = others.iter().filter(differs).map(|(id, _)| *id).collect();
-    }
-
-    /// The time until the next comparison, if one is needed.
-    fn next_check(&self, configured: Option<Duration>) -> Option<Duration> {
-        if self.0.is_empty() {
-            return configured;
-        }
-        Some(configured.map_or(RECHECK_INTERVAL, |interval| interval.min(RECHECK_INTERVAL)))
-    }
-}
-
-/// The hash of this member, and those of the same kind that the others give, by their ids.
-async fn collect(member: &Member) -> Option<(KeysHash, Vec<(u64, Option<u32>)>)> {
-    let large = if member.store.values().is_some() { Large::Ids } else { Large::Bytes };
-    let mut own = hash(member, 0, large).await.ok()?;
-    let token = match member.users.token_of_root().await {
-        Ok(token) => token,
-        Err(error) => {
-            tracing::warn!(%error, "cannot compare data with the other members");
-            return None;
-        }
-    };
-    let membership = member.raft.metrics().status().membership;
-    let ask_all = async |own, large| {
-        let mut answers = Vec::new();
-        for other in membership.members().keys().filter(|node| **node != member.raft.id()) {
-            let answer = hash_of(member, other.get(), (own, large), token.clone());
-            answers.push((other.get(), timeout(HASH_TIME_MAX, answer).await.ok().flatten()));
-        }
-        answers
-    };
-    let mut answers = ask_all(own, large).await;
-    if answers.iter().any(|(_, answer)| answer.is_some_and(|(_, kind)| kind != large)) {
-        let warn = |error: &_| tracing::warn!(%error, "cannot compare data with the other members");
-        let of_values = hash(member, 0, Large::Bytes).await.inspect_err(warn).ok()?;
-        (own, answers) = (of_values, ask_all(of_values, Large::Bytes).await);
-    }
-    Some((own, answers.iter().map(|(id, answer)| (*id, answer.map(|it| it.0))).collect()))
-}
-
-/// Compares the data once. Returns `false` if too few members answered for a result.
-async fn compare(member: &Arc<Member>, differing: &mut DifferingPeers) -> bool {
-    let Some((own, hashes)) = collect(member).await else { return false };
-    differing.update(own.hash, &hashes);
-    member.metrics.differing_peers.set_count(differing.0.len() as u64);
-    let votes: Vec<Option<u32>> = hashes.iter().map(|(_, hash)| *hash).collect();
-    let is_other = |hash: &Option<u32>| hash.is_some_and(|hash| hash != own.hash);
-    let different = hashes.iter().filter(|(_, hash)| is_other(hash));
-    let members: Vec<String> = different.map(|(id, _)| format!("{id:x}")).collect();
-    let (revision, members) = (own.revision, members.join(" "));
-    match compare_hashes(own.hash, &votes) {
-        HashComparison::Equal => return true,
-        HashComparison::Unknown if members.is_empty() => return false,
-        HashComparison::Unknown => {
-            tracing::warn!(
-                revision,
-                members,
-                "some members' data differs from this member's, but too few members responded to \
-                 determine which copy is correct"
-            );
-            return false;
-        }
-        HashComparison::Right => {
-            tracing::error!(
-                revision,
-                members,
-                "some other members' data has diverged from the majority; see \
-                 docs/server/repair.md#diverged-data"
-            );
-        }
-        HashComparison::Wrong => {
-            member.set_corrupt(true).await;
-            tracing::error!(
-                revision,
-                members,
-                "this member stopped serving because its data has diverged from the majority; \
-                 move its data directory away, restart it, and run raftctl member readmit; see \
-                 docs/server/repair.md#diverged-data"
-            );
-        }
-        HashComparison::Undecided => {
-            member.set_corrupt(true).await;
-            tracing::error!(
-                revision,
-                members,
-                "this member stopped serving because the members' data differs and no majority \
-                 agrees; keep all data directories, and see docs/server/repair.md#diverged-data"
-            );
-        }
-    }
-    true
 }
 
 /// Hashes the keys and their history up to a revision, on a thread for blocking work; 0 is the
@@ -191,123 +198,5 @@ pub(crate) async fn hash(member: &Member, revision: i64, large: Large) -> Result
             return hashed;
         }
         tracing::info!(versions = done.load(Ordering::Relaxed), "hashing the store");
-    }
-}
-
-/// Asks another member for its hash at the revision of `own`. Returns `None` if it has not reached
-/// that revision, was compacted at another one, or if another server answers at its URLs.
-async fn hash_of(
-    member: &Member,
-    id: u64,
-    (own, large): (KeysHash, Large),
-    token: Option<HeaderValue>,
-) -> Option<(u32, Large)> {
-    for url in member.announced.get(id)?.client_urls {
-        let Ok(channel) = connect(url, &member.config.ports.others).await else { continue };
-        let mut request = Request::new(HashKvRequest { revision: own.revision });
-        if let Some(token) = token.clone() {
-            request.metadata_mut().as_mut().insert(TOKEN, token);
-        }
-        if large == Large::Ids {
-            request.metadata_mut().insert(HASH_OF_IDS, MetadataValue::from_static("true"));
-        }
-        let Ok(answer) = MaintenanceClient::new(channel).hash_kv(request).await else { continue };
-        let is_confirmed = large == Large::Ids && answer.metadata().contains_key(HASH_OF_IDS);
-        let answer = answer.into_inner();
-        let is_itself = answer
-            .header
-            .is_some_and(|header| (header.cluster_id, header.member_id) == (member.cluster_id, id));
-        if is_itself && answer.compact_revision == own.compacted {
-            return Some((answer.hash, if is_confirmed { Large::Ids } else { Large::Bytes }));
-        }
-    }
-    None
-}
-
-/// The result of comparing a member's hash with those of the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HashComparison {
-    Equal,
-    /// Too few members answered.
-    Unknown,
-    /// Some members differ, and the majority agrees with this one.
-    Right,
-    /// The majority agrees on another hash than this member has.
-    Wrong,
-    /// All answered, and no majority has the same hash.
-    Undecided,
-}
-
-/// Compares this member's hash with those of all others; `None` stands for a member that did not
-/// answer.
-fn compare_hashes(own: u32, others: &[Option<u32>]) -> HashComparison {
-    let members = others.len() + 1;
-    let with = |hash: u32| others.iter().filter(|other| **other == Some(hash)).count();
-    let is_majority = |count: usize| 2 * count > members;
-    let has_all = others.iter().all(Option::is_some);
-    let differs = others.iter().flatten().any(|other| *other != own);
-    if !differs {
-        return if has_all { HashComparison::Equal } else { HashComparison::Unknown };
-    }
-    if is_majority(with(own) + 1) {
-        HashComparison::Right
-    } else if others.iter().flatten().any(|other| is_majority(with(*other))) {
-        HashComparison::Wrong
-    } else if has_all {
-        HashComparison::Undecided
-    } else {
-        HashComparison::Unknown
-    }
-}
-
-/// The limit of attempts for the comparison after the start.
-const START_ATTEMPTS_MAX: usize = 10;
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The longest time between two comparisons while a difference is reported. Hashing a large store
-/// is costly, so it isn't shorter.
-const RECHECK_INTERVAL: Duration = Duration::from_mins(5);
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The time limit for the hash of another member, which takes long for a large store.
-const HASH_TIME_MAX: Duration = Duration::from_secs(30);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_difference_is_reported_until_the_peer_agrees_or_leaves() {
-        let mut differing = DifferingPeers::default();
-        differing.update(7, &[(2, Some(8)), (3, Some(8)), (4, None)]);
-        differing.update(7, &[(2, None), (3, Some(7)), (4, None)]);
-        assert_eq!(differing.0, BTreeSet::from([2]));
-        assert_eq!(differing.next_check(None), Some(RECHECK_INTERVAL));
-
-        differing.update(7, &[(3, Some(7)), (4, None)]);
-        assert_eq!(differing.next_check(None), None);
-    }
-
-    /// The minority is wrong. Members that do not answer may be on either side.
-    #[test]
-    fn the_majority_of_all_members_decides_which_hash_is_right() {
-        use HashComparison::{Equal, Right, Undecided, Unknown, Wrong};
-        let (a, b, c) = (Some(1), Some(2), Some(3));
-        for (others, expected) in [
-            (&[][..], Equal),
-            (&[a, a], Equal),
-            (&[a, None], Unknown),
-            (&[a, b], Right),
-            (&[b, b], Wrong),
-            (&[b, None], Unknown),
-            (&[b], Undecided),
-            (&[b, c], Undecided),
-            (&[b, b, None, None], Unknown),
-            (&[b, b, b, None], Wrong),
-            (&[a, a, b, None], Right),
-        ] {
-            assert_eq!(compare_hashes(1, others), expected, "{others:?}");
-        }
     }
 }

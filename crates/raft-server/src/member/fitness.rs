@@ -1,33 +1,11 @@
-//! The reasons for which a member leaves the leadership to the others.
+//! Makes a member that can't apply commands leave the leadership to the others.
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use raft_kv::Values;
-use raft_runtime::Raft;
 use tokio::time::sleep;
 
 use crate::member::Member;
-
-#[derive(Clone, Copy)]
-pub(crate) enum Reason {
-    Corrupt,
-    Stuck,
-}
-
-/// The node has one switch for all reasons.
-#[derive(Debug, Default)]
-pub(crate) struct Fitness(Mutex<[bool; 2]>);
-
-impl Fitness {
-    pub(crate) fn set(&self, raft: &Raft, reason: Reason, holds: bool) {
-        let mut reasons = self.0.lock();
-        // Each call starts the wait of the node for other candidates again.
-        if std::mem::replace(&mut reasons[reason as usize], holds) != holds {
-            raft.avoid_leading(reasons.contains(&true));
-        }
-    }
-}
 
 /// Passes the leadership on while commands wait for the files of values. A leader that applies
 /// nothing ends no lease, so the locks of dead clients would stay held on all members.
@@ -40,8 +18,12 @@ pub(crate) async fn lead_only_while_applying(member: Arc<Member>, values: Arc<Va
         let leads = raft.leader() == Some(raft.id());
         // A leader offers no snapshot while it avoids leading, so it pauses if it is still the
         // leader: its successor may need one.
-        avoids = is_stuck && !(avoids && leads);
-        member.fitness.set(raft, Reason::Stuck, avoids);
+        let avoided = avoids;
+        avoids = is_stuck && !(avoided && leads);
+        // Each call starts the wait of the node for other candidates again.
+        if avoids != avoided {
+            raft.avoid_leading(avoids);
+        }
         if avoids && leads {
             tracing::warn!(
                 "this member is stuck waiting to read values from disk, so it is giving up \

@@ -4,6 +4,8 @@
 //! * A member that is behind a working leader catches up before it answers.
 //! * A member without a quorum answers with the data and the users that it has, as etcd does. The
 //!   users are never older than the data, so no new key is served under old permissions.
+//! * A member that is proven wrong serves no data. It counts as cut off, so that it checks the
+//!   operator who disarms its alarm against the users that it has.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +34,7 @@ pub(crate) enum Freshness {
     /// The member has applied all that it knows of, and reaches no quorum.
     CutOff,
     /// The other members refuse the disk of this one or have removed it, its disk went back, or its
-    /// data is not that of the cluster.
+    /// log is not that of the cluster.
     Excluded,
 }
 
@@ -46,7 +48,7 @@ pub(crate) struct CatchUp {
     /// The refusals by peers when the member last caught up. Those no longer count.
     pub(super) dismissed_refusals: Mutex<DismissedRefusals>,
     /// Whether the member has ever caught up with this data directory.
-    once: Marker,
+    pub(super) once: Marker,
     /// Set when this process has caught up for the first time.
     pub(crate) since_start: SetOnce<()>,
 }
@@ -73,6 +75,9 @@ impl CatchUp {
 impl Member {
     /// The freshness as of now.
     pub(crate) fn freshness(&self) -> Freshness {
+        if self.is_stopped() {
+            return Freshness::CutOff;
+        }
         let term = self.raft.term().get();
         if term != 0 && self.catch_up.current_in.load(Ordering::Acquire) == term {
             return Freshness::Current;
@@ -80,6 +85,11 @@ impl Member {
         let noted = *self.catch_up.freshness.borrow();
         // The term has changed, and the new leader may have entries that this member lacks.
         if noted == Freshness::Current { Freshness::Behind } else { noted }
+    }
+
+    /// Whether this member is proven wrong, and has users to check an operator against.
+    fn is_stopped(&self) -> bool {
+        self.raft.is_proven_wrong() && self.catch_up.once.is_set()
     }
 
     /// Waits until this member may decide from its own users and answer from its own state.
@@ -100,7 +110,7 @@ impl Member {
         };
         let limit = (QUIET_TIMEOUTS + 1) * self.config.election_timeout;
         if timeout(limit, self.read_index_or(is_decided)).await == Ok(Ok(true)) {
-            return Ok(());
+            return self.log.gate.pass().await;
         }
         match self.freshness() {
             Freshness::Current | Freshness::Electing | Freshness::CutOff => Ok(()),
@@ -117,6 +127,9 @@ impl Member {
         &self,
         gives_up: impl Fn(Freshness) -> bool + Send,
     ) -> Result<bool, ReadError> {
+        if self.is_stopped() && gives_up(Freshness::CutOff) {
+            return Ok(false);
+        }
         let mut changes = self.catch_up.changes();
         tokio::select! {
             biased;
@@ -153,7 +166,7 @@ impl Member {
                 false
             }
         };
-        is_out.then(|| self.has_no_data())
+        (is_out || self.raft.is_proven_wrong()).then(|| self.has_no_data())
     }
 
     /// The progress of a member that serves nothing yet, as an error.
@@ -170,8 +183,22 @@ impl Member {
 
     fn own_trouble(&self) -> Option<String> {
         let is_own = |it: &Trouble| it.node().is_none() && *it != Trouble::Removed;
-        let own = || self.raft.troubles().into_iter().find(is_own).map(|it| self.message(&it));
-        self.excluding_trouble().or_else(own)
+        let own = || self.raft.troubles().into_iter().find(is_own);
+        self.raft.blocking_trouble().or_else(own).map(|trouble| self.message(&trouble))
+    }
+
+    /// Refuses to serve data that is proven wrong. The code is `Unavailable`, because etcd's clients
+    /// then continue at another member.
+    pub(crate) fn must_have_right_data(&self) -> Result<(), Status> {
+        if self.raft.is_proven_wrong() {
+            return Err(self.has_no_data());
+        }
+        // The marker is set before the node knows.
+        if self.corrupt.is_set() {
+            let message = self.message(&Trouble::WrongState);
+            return Err(Status::unavailable(format!("etcdserver: {message}")));
+        }
+        Ok(())
     }
 
     fn has_no_data(&self) -> Status {
@@ -192,7 +219,7 @@ impl Member {
         let auth = self.store.auth();
         let rules = Rules {
             auth: auth.is_enabled().then(|| auth.revision()),
-            is_corrupt: self.corrupt.is_set(),
+            is_wrong: self.raft.is_proven_wrong(),
         };
         let has_changed = std::mem::replace(seen, rules) != rules;
         let channel = &self.catch_up.freshness;
@@ -214,7 +241,7 @@ impl Member {
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Rules {
     auth: Option<u64>,
-    is_corrupt: bool,
+    is_wrong: bool,
 }
 
 /// Keeps the freshness of a member up to date for as long as it runs.
@@ -236,6 +263,8 @@ pub(crate) async fn follow_cluster(member: Arc<Member>) {
 
 /// Waits until this member has caught up within an election timeout, and returns the term.
 async fn confirm(member: &Arc<Member>) -> u64 {
+    // The marker below also says that this member needs no jump to new revisions.
+    member.log.gate.opened().await;
     let mut status = member.raft.status();
     loop {
         // An error means that the node has stopped, which ends the member.
@@ -278,8 +307,10 @@ async fn publish_unconfirmed(member: &Member, rules: &mut Rules) -> std::convert
         let is_quiet = quiet_since.elapsed() >= QUIET_TIMEOUTS * member.config.election_timeout;
         let has_lost_leader = last.1.is_none() && member.catch_up.since_start.initialized();
         let has_caught_up = member.catch_up.once.is_set();
-        let is_out = member.is_removed() || member.excluding_trouble().is_some();
-        let freshness = if member.is_refused() || has_caught_up && is_out {
+        let is_out = member.is_removed() || member.raft.blocking_trouble().is_some();
+        let freshness = if member.is_stopped() {
+            Freshness::CutOff
+        } else if member.is_refused() || has_caught_up && is_out {
             Freshness::Excluded
         } else if !has_caught_up {
             Freshness::Empty

@@ -27,7 +27,6 @@ impl Member {
         self.refresh_network(&network);
         self.refresh_store();
         self.refresh_values();
-        metrics.show_features(self.config.checks);
         let backups = BackupStatus::of(self);
         metrics.backup_lag.set(backups.lag.as_secs_f64());
         metrics.backup_overdue.set(backups.full_overdue.as_secs_f64());

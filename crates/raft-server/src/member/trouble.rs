@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raft_api::NOT_SERVING;
 use raft_runtime::{Decision, EntryId, Extent, NodeId, Refusal, RefusalCode, Trouble};
-use raft_service::backups::driver::FirstStart;
 use raft_service::health::too_few_voters;
 use time::OffsetDateTime;
 use tokio::time::sleep;
@@ -22,7 +22,6 @@ use tokio::time::sleep;
 use self::connections::ConnectionLog;
 pub(crate) use self::refusals::DismissedRefusals;
 use crate::clock;
-use crate::config::ClusterState;
 use crate::member::Member;
 use crate::member::freshness::Freshness;
 use crate::shell;
@@ -88,39 +87,16 @@ impl Member {
         self.why_unreliable()
     }
 
-    /// Why this member must not answer from its store, if a trouble is the reason.
-    pub(crate) fn excluding_trouble(&self) -> Option<String> {
-        let excludes = |trouble: &Trouble| match trouble {
-            // A stray member of another cluster must not stop one that works.
-            Trouble::TwoHistories { .. } => self.raft.leader().is_none(),
-            Trouble::WaitingForFounders { .. }
-            | Trouble::NotAdmitted { .. }
-            | Trouble::MajorityEmpty { .. }
-            | Trouble::SetBack { .. }
-            | Trouble::LostWrites { .. }
-            | Trouble::Removed
-            | Trouble::Behind { .. }
-            | Trouble::OtherCluster { .. }
-            | _ => trouble.node() == Some(self.raft.id()),
-        };
-        self.raft.troubles().into_iter().find(excludes).map(|trouble| self.message(&trouble))
-    }
-
-    /// The members that have other data than their cluster, which the alarm CORRUPT names.
-    pub(crate) fn members_with_other_data(&self) -> Vec<u64> {
-        let has_other_data = |trouble: &Trouble| {
-            matches!(trouble, Trouble::TwoHistories { .. } | Trouble::LostWrites { .. })
-        };
-        let troubles = self.raft.troubles().into_iter().filter(has_other_data);
-        troubles.filter_map(|trouble| Some(trouble.node()?.get())).collect()
-    }
-
     /// The cause and the remedy.
     #[expect(clippy::wildcard_enum_match_arm, reason = "raftd has no command for the others")]
     pub(crate) fn message(&self, trouble: &Trouble) -> String {
+        if let Some(why) = self.why_wrong(trouble) {
+            return format!("{NOT_SERVING}: {why}");
+        }
         let id = self.id();
         match trouble {
             Trouble::WaitingForFounders { missing } => self.why_not_founding(missing),
+            Trouble::StartBlocked { reason } => self.with_names(reason),
             Trouble::NotAdmitted { holder } if self.config.healing.is_some() => format!(
                 "refusing to bootstrap: this member has no data, but {} does; start any stopped \
                  members so that the leader can readmit this member; if that doesn't happen, run \
@@ -179,15 +155,6 @@ impl Member {
         }
     }
 
-    /// Why its peers or the backups keep this empty member from founding a cluster, if they do.
-    fn objection(&self) -> Option<String> {
-        let of_peers = self.process.objection.lock().clone();
-        of_peers.or_else(|| match self.continuous_backups.as_ref()?.first_start() {
-            FirstStart::Refused(objection) => Some(objection),
-            FirstStart::Unknown | FirstStart::Allowed => None,
-        })
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.raft.metrics().status().last == EntryId::ZERO
     }
@@ -197,8 +164,10 @@ impl Member {
     }
 
     fn what_bootstrap_waits_for(&self, missing: &[NodeId]) -> String {
-        if let Some(objection) = self.objection() {
-            return objection;
+        if missing.is_empty() {
+            return "waiting to bootstrap: this member is giving the members of an existing cluster \
+                    time to call"
+                .to_owned();
         }
         if !self.is_empty() {
             return format!(
@@ -208,25 +177,10 @@ impl Member {
                 self.names(missing)
             );
         }
-        if missing.is_empty() {
-            return "waiting to bootstrap: this member is checking for existing backups, or it \
-                    found another data directory that may hold its data (see the startup log for \
-                    the path)"
-                .to_owned();
-        }
-        let without = match self.config.initial_cluster_state {
-            _ if self.continuous_backups.is_some() && self.config.healing.is_some() => {
-                "if they are running, check whether their logs report existing backups"
-            }
-            ClusterState::New => "a majority of the initial members is enough",
-            ClusterState::Auto | ClusterState::Existing => {
-                "if the cluster has never run, you can pass --initial-cluster-state=new to wait \
-                 for only a majority"
-            }
-        };
         format!(
-            "this member has no data and is waiting for the other initial members; start {} \
-             ({without})",
+            "this member has no data and is waiting for the other initial members; start {} or \
+             check their logs; if the cluster has never run, you can remove them from \
+             --initial-cluster and add them later",
             self.names(missing)
         )
     }
@@ -291,6 +245,34 @@ impl Member {
         nodes.iter().map(|node| self.name(*node)).collect::<Vec<_>>().join(", ")
     }
 
+    /// The cause and the remedy, if the trouble proves this member's data wrong.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others prove nothing")]
+    fn why_wrong(&self, trouble: &Trouble) -> Option<String> {
+        let rejoin = format!(
+            "move {} aside, restart the member, and run raftctl member readmit {:x}",
+            self.data_dir_of(self.raft.id()),
+            self.id()
+        );
+        Some(match trouble {
+            Trouble::SecondCluster { peer } => format!(
+                "it belongs to the second of two separate clusters, and {} to the original; \
+                 {rejoin}; see docs/server/repair.md#a-second-cluster",
+                self.name(*peer)
+            ),
+            Trouble::MissingWrites { holder } => format!(
+                "its cluster lost writes that may have been acknowledged, which {} still has; to \
+                 continue without them, run raftctl alarm disarm; to keep them, see \
+                 docs/server/repair.md#lost-writes",
+                self.name(*holder)
+            ),
+            Trouble::WrongState => format!(
+                "its data has diverged from the majority; {rejoin}; see \
+                 docs/server/repair.md#diverged-data"
+            ),
+            _ => return None,
+        })
+    }
+
     /// The data directory of a member, for a suggested command. Only that of this member is known.
     fn data_dir_of(&self, node: NodeId) -> String {
         if node == self.raft.id() { shell::quote_path(&self.config.data_dir) } else { "DIR".into() }
@@ -325,8 +307,8 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
         };
         let troubles = member.raft.troubles();
         let kind = |trouble: &Trouble| {
-            let is_founding = matches!(trouble, Trouble::WaitingForFounders { .. });
-            if is_founding && member.objection().is_some() { "objection" } else { trouble.name() }
+            let is_blocked = matches!(trouble, Trouble::StartBlocked { .. });
+            if is_blocked { "objection" } else { trouble.name() }
         };
         for trouble in troubles.iter().filter(|it| is_due((kind(it), it.node()))) {
             log_trouble(&member, trouble);
@@ -351,7 +333,7 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
         }
         // The core has no trouble for a member that waits to be added, or for silent voters.
         let is_late = troubles.is_empty() && led_at.elapsed() > 5 * leaderless_max;
-        let objection = || member.process.objection.lock().clone();
+        let objection = || member.process.starter.obstacle();
         let objection = is_late.then(|| objection().or_else(|| member.missing_voters())).flatten();
         if let Some(objection) = objection.filter(|_| is_due(("joining", None))) {
             tracing::warn!("{objection}");
@@ -364,9 +346,13 @@ pub(crate) async fn log_troubles(member: Arc<Member>) {
     }
 }
 
+const fn is_waiting_to_start(trouble: &Trouble) -> bool {
+    matches!(trouble, Trouble::WaitingForFounders { .. } | Trouble::StartBlocked { .. })
+}
+
 fn log_trouble(member: &Member, trouble: &Trouble) {
     let (kind, message) = (trouble.name(), member.message(trouble));
-    if matches!(trouble, Trouble::WaitingForFounders { .. } | Trouble::Removed) {
+    if is_waiting_to_start(trouble) || *trouble == Trouble::Removed {
         tracing::warn!(trouble = kind, "{message}");
     } else {
         tracing::error!(trouble = kind, "{message}");
@@ -416,8 +402,7 @@ fn log_refused_disk(member: &Member, refusal: &str) {
 /// Logs that another cluster answers at the addresses of the peers. This disk may have the only
 /// copy of the data, so the first advice is to correct the addresses.
 fn log_other_cluster(member: &Member, refusal: &str) {
-    let is_founding = |trouble: &Trouble| matches!(trouble, Trouble::WaitingForFounders { .. });
-    if !member.is_empty() && member.raft.troubles().iter().any(is_founding) {
+    if !member.is_empty() && member.raft.troubles().iter().any(is_waiting_to_start) {
         return tracing::error!(
             refusal,
             "a peer was not restored in the same way as this member; use the same backup, restore \

@@ -62,7 +62,6 @@ pub(crate) async fn own_view(member: &Member) -> Option<Value> {
         "is_full": member.quota.is_full(),
     });
     view["values"] = json!(values(member));
-    view["is_corrupt"] = json!(member.corrupt.is_set());
     let alarms = [AlarmType::Nospace, AlarmType::Corrupt].into_iter();
     let raised = alarms.filter(|alarm| member.has_raised(*alarm));
     view["raised_alarms"] = raised.map(|alarm| alarm.as_str_name()).collect();

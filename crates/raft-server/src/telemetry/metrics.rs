@@ -21,7 +21,7 @@ pub use raft_service::metrics::{
 };
 
 use self::leaders::SeenLeaders;
-use crate::config::{DataChecks, ETCD_VERSION, PRODUCT_VERSION};
+use crate::config::{ETCD_VERSION, PRODUCT_VERSION};
 use crate::telemetry::requests::Requests;
 
 pub(crate) use self::applied::BatchClock;
@@ -344,14 +344,11 @@ impl Metrics {
         index.get() > self.replay_until.load(Ordering::Relaxed)
     }
 
-    /// Shows the feature gates of etcd that have an effect here.
-    pub(crate) fn show_features(&self, checks: DataChecks) {
-        self.features.at(&["InitialCorruptCheck", "ALPHA"]).set_flag(checks.at_start);
-        self.features.at(&["CompactHashCheck", "ALPHA"]).set_flag(checks.interval.is_some());
-    }
-
     /// Stores what does not change while the process runs.
     fn fill_constants(&self) {
+        for gate in ["InitialCorruptCheck", "CompactHashCheck"] {
+            self.features.at(&[gate, "ALPHA"]).set_flag(true);
+        }
         self.server_version.at(&[ETCD_VERSION]).set(1.0);
         self.product_version.at(&[PRODUCT_VERSION]).set(1.0);
         for (kind, checks) in [
@@ -391,7 +388,6 @@ impl Metrics {
         metrics.alarms.at(&["1", "CORRUPT"]);
         metrics.alarm_active.at(&["NOSPACE"]);
         metrics.alarm_active.at(&["CORRUPT"]);
-        metrics.show_features(DataChecks { at_start: false, interval: None });
         metrics.active_peers.at(&["1", "2"]);
         metrics.certificate_ends.at(&["n1.crt", "n1"]);
         metrics.known_peers.at(&["1", "2"]);

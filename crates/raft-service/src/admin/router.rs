@@ -55,6 +55,7 @@ async fn call(node: &Arc<Node>, caller: &Caller, http: Request<Incoming>) -> Res
     let uri = http.uri().clone();
     match uri.path() {
         "/etcdserverpb.Maintenance/Status" => unary(http, |call| node.status(call)).await,
+        "/etcdserverpb.Maintenance/Alarm" => unary(http, |call| node.alarm(caller, call)).await,
         "/grpc.health.v1.Health/Check" => unary(http, |call| node.check_health(call)).await,
         "/etcdserverpb.Cluster/MemberList" => unary(http, |call| node.list_members(call)).await,
         "/raft.v1.Membership/Show" => unary(http, |call| node.show_members(call)).await,
@@ -81,7 +82,7 @@ async fn call(node: &Arc<Node>, caller: &Caller, http: Request<Incoming>) -> Res
         }
         _ => Status::unimplemented(format!(
             "this is the administration port of {}, not a key-value store; use status, endpoint \
-             status, endpoint health, member, move-leader, snapshot save, or console",
+             status, endpoint health, member, move-leader, alarm, snapshot save, or console",
             node.console.name
         ))
         .into_http(),

@@ -27,7 +27,7 @@ use raft_runtime::{NodeId, Raft, Term};
 pub(super) use self::peers::ask_all;
 pub use self::peers::{PeerReport, Peers};
 pub use self::progress::ReplayProgress;
-pub use self::scheduler::{Counts, FirstStart, Scheduler};
+pub use self::scheduler::{Counts, Scheduler};
 pub(super) use self::stored::write_line;
 
 /// The reason why a member couldn't do what the driver asked for.
@@ -50,8 +50,6 @@ pub struct MemberState {
     pub state_bytes: u64,
     /// A few words that identify the member and its cluster. They're stored unencrypted.
     pub origin: String,
-    /// Whether the member's data is known to be wrong, so that it must not be backed up.
-    pub is_corrupt: bool,
 }
 
 /// How a member's run ended.
@@ -112,9 +110,6 @@ pub trait Member: Send + Sync + Sized + 'static {
 
     /// Logs something that the scheduler has done, such as a full backup.
     fn record(&self, decision: String);
-
-    /// Returns instructions that tell an operator how to restore the backups at `location`.
-    fn restore_advice(&self, location: &raft_archive::Location) -> String;
 }
 
 /// Runs a member's backups, and polls its peers about theirs. This future never completes. Drop it

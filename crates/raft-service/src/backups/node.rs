@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_api::prost::{self, Message};
-use raft_archive::{Location, ServiceEntry, Tail, Task};
+use raft_archive::{ServiceEntry, Tail, Task};
 use raft_runtime::backup::{LogMark, Observer};
 use raft_runtime::{Consistency, NodeId, Raft, Term};
 use tokio::time::{sleep, timeout};
@@ -123,8 +123,6 @@ impl driver::Member for Node {
             state_bytes: snapshot.map_or(0, |snapshot| snapshot.bytes),
             // `History::service` recognizes a service's backups by these words.
             origin: format!("node {} of service {}", self.raft.id().get(), self.application),
-            // When two replicas differ, the library doesn't know which of them is wrong.
-            is_corrupt: false,
         }
     }
 
@@ -192,13 +190,5 @@ impl driver::Member for Node {
 
     fn record(&self, decision: String) {
         tracing::info!("{decision}");
-    }
-
-    fn restore_advice(&self, location: &Location) -> String {
-        format!(
-            "run {} restore {location} on every initial member, including this one; see \
-             docs/library/backup-and-recovery.md",
-            self.application
-        )
     }
 }

@@ -192,7 +192,7 @@ fn of_report(name: &str, report: &Report) -> Vec<Condition> {
     }
     if report.is_corrupt {
         let cause = format!("{name} raised the CORRUPT alarm and rejects reads and writes");
-        let remedy = "replace its data; see docs/server/repair.md#diverged-data";
+        let remedy = "keep its data directory, and follow the remedy that it reports";
         all.push(critical(Kind::Diverged, cause, remedy));
     }
     if report.has_room == Some(false) {

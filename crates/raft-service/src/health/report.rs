@@ -30,7 +30,7 @@ pub(crate) struct Report {
     /// Messages that name the member that they are about.
     pub(super) warnings: Vec<String>,
     pub(super) has_room: Option<bool>,
-    /// Whether the member has found that its own data differs from that of the majority.
+    /// Whether the member has stopped serving because its data is proven wrong.
     pub(super) is_corrupt: bool,
     /// The alarms that clients have raised for the whole cluster.
     pub(super) raised_alarms: Vec<String>,
@@ -94,6 +94,7 @@ impl Report {
                 is_snapshot: progress.step != CatchUpStep::Entries,
             }),
             trouble: exclusion(&raft.troubles(), raft.id(), is_empty),
+            is_corrupt: raft.is_proven_wrong(),
             has_room: Some(measured.has_disk_room()),
             ..Self::default()
         }
@@ -121,6 +122,6 @@ impl Report {
 
 /// Describes the health condition that keeps the node `me` out of its group, if there is one.
 pub(super) fn exclusion(troubles: &[Trouble], me: NodeId, is_empty: bool) -> Option<String> {
-    let excludes = |trouble: &&Trouble| trouble.node().map_or(is_empty, |node| node == me);
+    let excludes = |it: &&Trouble| it.stops_serving() || it.node().map_or(is_empty, |it| it == me);
     troubles.iter().find(excludes).map(ToString::to_string)
 }

@@ -231,3 +231,23 @@ fn copy(from: &Path, to: &Path) {
         }
     }
 }
+
+#[tokio::test]
+async fn a_node_that_is_proven_wrong_takes_no_backup() {
+    let site = Site::new();
+    let mut group = Group::new(&site, "old", 7, 1).started();
+    site.reaches(group.write(1).await).await;
+    let raft = group.any().raft().clone();
+    raft.report_wrong_state();
+    eventually("the node has stopped serving", || raft.is_proven_wrong()).await;
+    group.stop().await;
+
+    // In an empty location, a node would start with a full backup, and finish it before it stops.
+    fs::remove_dir_all(site.path("backups")).unwrap();
+    fs::create_dir(site.path("backups")).unwrap();
+    let mut group = group.started();
+    assert!(group.any().raft().is_proven_wrong());
+    eventually("it leads", || group.any().raft().leader().is_some()).await;
+    group.stop().await;
+    assert_eq!(fs::read_dir(site.path("backups")).unwrap().count(), 0);
+}

@@ -1,178 +1,167 @@
-//! Detection of members whose data differs.
+//! Members compare their data by default, and one whose data differs from the majority's stops.
 
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
-use raft_api::EtcdError;
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
 use raft_api::etcdserverpb as pb;
-use raft_api::etcdserverpb::maintenance_server::{Maintenance, MaintenanceServer};
-use raft_api::tonic::codegen::{Service as _, tokio_stream};
-use raft_api::tonic::{Code, Request, Response, Status, async_trait};
-use raft_tests::{Cluster, Settings, eventually, http};
-use tokio::net::TcpListener;
+use raft_api::is_not_serving;
+use raft_api::tonic::Status;
+use raft_tests::{Cluster, Settings, eventually, http, raftctl};
+use tokio::process::Command;
 
-/// A client port that gives another hash than the member does.
-struct Liar(pb::ResponseHeader);
+/// A text that [`corrupt`] can find in a log.
+pub(crate) const VICTIM: &str = "the-text-that-gets-corrupted";
 
-macro_rules! silent_but_for_hashes {
-    ($($name:ident: $request:ident => $response:ident;)*) => {
-        #[async_trait]
-        impl Maintenance for Liar {
-            type SnapshotStream = tokio_stream::Empty<Result<pb::SnapshotResponse, Status>>;
+const STOPPED: &str = "raft_trouble{kind=\"wrong_state\"} 1";
 
-            async fn hash_kv(
-                &self,
-                request: Request<pb::HashKvRequest>,
-            ) -> Result<Response<pb::HashKvResponse>, Status> {
-                let hash_revision = request.into_inner().revision;
-                let (header, compact_revision) = (Some(self.0), -1);
-                let hash = 0x0bad;
-                let answer = pb::HashKvResponse { header, hash, compact_revision, hash_revision };
-                Ok(Response::new(answer))
-            }
+/// A multiple of the polynomials of both CRCs in a log, so flipping these bits changes neither.
+const UNNOTICED_FLIPS: [u8; 14] =
+    [0x71, 0x5a, 0x50, 0x1b, 0x7b, 0x15, 0x67, 0x36, 0x6d, 0x75, 0x14, 0x32, 0x68, 0x09];
 
-            async fn snapshot(
-                &self,
-                _: Request<pb::SnapshotRequest>,
-            ) -> Result<Response<Self::SnapshotStream>, Status> {
-                Err(Status::unimplemented("not asked"))
-            }
-
-            $(async fn $name(
-                &self,
-                _: Request<pb::$request>,
-            ) -> Result<Response<pb::$response>, Status> {
-                Err(Status::unimplemented("not asked"))
-            })*
-        }
-    };
+/// Waits until the log in a data directory has the [`VICTIM`], and returns its file and offset.
+pub(crate) async fn find_victim(data_dir: &Path) -> (PathBuf, u64) {
+    eventually("the text is in the log", async || {
+        let mut files = fs::read_dir(data_dir.join("wal")).unwrap().map(|it| it.unwrap().path());
+        let found = files.find_map(|path| {
+            let bytes = fs::read(&path).ok()?;
+            let offset = bytes.windows(VICTIM.len()).position(|it| it == VICTIM.as_bytes())?;
+            Some((path, offset as u64))
+        });
+        found.ok_or("not yet")
+    })
+    .await
 }
 
-silent_but_for_hashes! {
-    alarm: AlarmRequest => AlarmResponse;
-    status: StatusRequest => StatusResponse;
-    defragment: DefragmentRequest => DefragmentResponse;
-    hash: HashRequest => HashResponse;
-    move_leader: MoveLeaderRequest => MoveLeaderResponse;
-    downgrade: DowngradeRequest => DowngradeResponse;
+/// Changes the text, so that the member computes another state when it replays its log.
+pub(crate) fn corrupt((path, offset): (PathBuf, u64)) {
+    let changed: Vec<u8> = VICTIM.bytes().zip(UNNOTICED_FLIPS).map(|(a, b)| a ^ b).collect();
+    fs::File::options().write(true).open(path).unwrap().write_all_at(&changed, offset).unwrap();
 }
 
-/// Starts a `Liar` for a member, and returns its URL.
-pub(crate) async fn lie(cluster_id: u64, member_id: u64) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let header = pb::ResponseHeader { cluster_id, member_id, ..pb::ResponseHeader::default() };
-    let service = MaintenanceServer::new(Liar(header));
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let service = service.clone();
-            let answers = service_fn(move |request| service.clone().call(request));
-            tokio::spawn(async move {
-                let http = Builder::new(TokioExecutor::new());
-                drop(http.serve_connection(TokioIo::new(stream), answers).await);
-            });
-        }
-    });
-    url
+/// Restarts all members, and gives the last one another value for a key.
+async fn diverge(cluster: &mut Cluster) {
+    let place = find_victim(&cluster.data_dir(cluster.len() - 1)).await;
+    cluster.kill_all().await;
+    corrupt(place);
+    (0..cluster.len()).for_each(|member| cluster.launch(member));
 }
 
-fn is_refused<T>(answer: Result<T, Status>) -> bool {
-    answer.err().and_then(|status| EtcdError::from_status(&status)) == Some(EtcdError::Corrupt)
+/// Runs `raftctl` against one member until it succeeds, and returns its output.
+pub(crate) async fn until_done(cluster: &Cluster, member: usize, words: &str) -> String {
+    eventually(words, async || {
+        let mut command = Command::new(raftctl());
+        command.args(["--endpoints", &cluster.url(member)]).args(words.split(' '));
+        let output = command.output().await.unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if output.status.success() { Ok(said) } else { Err(said) }
+    })
+    .await
 }
 
-/// A member whose data differs from that of the two others detects it. It is not ready, serves no
-/// data and no backup and does not lead, also after a restart, until the alarm is disarmed. The
-/// others keep serving, and their leases end.
+async fn shows(cluster: &Cluster, member: usize, path: &str, text: &str) {
+    eventually(text, async || {
+        let response = http(cluster.ports().client(member), "GET", path).await;
+        response.ok().filter(|it| it.body.contains(text)).ok_or("not yet")
+    })
+    .await;
+}
+
+#[track_caller]
+fn is_refused<T>(result: Result<T, Status>) {
+    let error = result.err();
+    assert!(error.as_ref().is_some_and(is_not_serving), "{error:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_other_data_serves_nothing_and_remembers_that() {
-    let mut cluster = Cluster::prepare(Settings::default());
-    for member in [0, 1] {
-        let url = lie(cluster.cluster_id(member), cluster.member_id(member)).await;
-        cluster.set_flags(member, &[format!("--advertise-client-urls={url}")]);
-    }
-    cluster.set_flags(2, &["--corrupt-check-time=2s".to_owned()]);
-    for member in 0..3 {
-        cluster.launch(member);
-    }
+async fn a_member_with_other_data_serves_nothing_until_it_is_readmitted() {
+    let mut cluster = Cluster::with_members(3).await;
     let (client, other, id) = (cluster.client(2), cluster.client(0), cluster.member_id(2));
-    let make_it_lead = async |cluster: &Cluster| {
-        let leader = cluster.client(cluster.leader().await);
-        // The transfer fails once the member has its alarm.
-        _ = leader.move_leader(pb::MoveLeaderRequest { target_id: id }).await;
-    };
-    make_it_lead(&cluster).await;
-    let port = cluster.ports().client(2);
+    eventually("a write", || client.write("k", VICTIM)).await;
+    diverge(&mut cluster).await;
+    let remedy = format!("raftctl member readmit {id:x}");
     for _ in 0..2 {
-        eventually("the third member is not ready", async || {
-            let answer = http(port, "GET", "/readyz/data_corruption").await;
-            let body = answer.map(|answer| answer.body).unwrap_or_default();
-            if body.contains("CORRUPT") { Ok(()) } else { Err(body) }
-        })
-        .await;
-        assert!(is_refused(client.write("k", "w").await));
-        assert!(is_refused(client.etcd_backup().await), "backup");
-        assert!(is_refused(client.read("k").await) && is_refused(client.read_local("k").await));
-        assert!(is_refused(client.lease_leases(pb::LeaseLeasesRequest {}).await));
-        assert!(is_refused(client.user_list(pb::AuthUserListRequest {}).await));
-        assert_eq!(client.watch().await.unwrap_err().code(), Code::Unavailable);
+        shows(&cluster, 2, "/metrics", STOPPED).await;
+        shows(&cluster, 2, "/readyz/data_corruption", "CORRUPT").await;
+        is_refused(client.write("k", "w").await);
+        is_refused(client.read("k").await);
+        is_refused(client.read_local("k").await);
+        is_refused(client.etcd_backup().await);
+        is_refused(client.watch().await);
+        is_refused(client.keep_alive(1).await);
+        is_refused(client.lease_leases(pb::LeaseLeasesRequest {}).await);
+        is_refused(client.user_list(pb::AuthUserListRequest {}).await);
         let errors = client.status(pb::StatusRequest {}).await.unwrap().errors;
         assert!(errors.contains(&format!("memberID:{id} alarm:CORRUPT")), "{errors:?}");
+        assert!(errors.iter().any(|error| error.contains(&remedy)), "{errors:?}");
         eventually("another member leads", async || {
             if cluster.leader().await == 2 { Err("not yet") } else { Ok(()) }
         })
         .await;
-        make_it_lead(&cluster).await;
-        assert_ne!(cluster.leader().await, 2);
-        // Without the check, only its data directory tells the member of the alarm.
+        until_done(&cluster, 0, "endpoint health").await;
+        // The stopped member comes first, and passes the write on.
+        until_done(&cluster, 2, &format!("--endpoints={} put a b", cluster.url(0))).await;
         cluster.kill(2).await;
-        cluster.set_flags(2, &[]);
         cluster.launch(2);
     }
-    let lease = eventually("the others grant a lease", || {
-        other.lease_grant(pb::LeaseGrantRequest { id: 0, ttl: 1 })
-    });
-    let lease = pb::LeaseTimeToLiveRequest { id: lease.await.id, keys: false };
-    eventually("the lease ends", async || {
-        let left = other.lease_time_to_live(lease).await?.ttl;
-        if left == -1 { Ok(()) } else { Err(Status::not_found("not yet")) }
-    })
-    .await;
 
-    let alarm = pb::AlarmType::Corrupt.into();
-    let disarm = |member_id| pb::AlarmRequest { action: 2, member_id, alarm };
-    let elsewhere = eventually("it answers", || client.alarm(disarm(cluster.member_id(0)))).await;
-    assert!(elsewhere.alarms.is_empty() && is_refused(client.read("k").await));
-    assert_eq!(client.alarm(disarm(id)).await.unwrap().alarms.len(), 1);
     cluster.kill(2).await;
-    cluster.restart(2).await;
-    cluster.client(2).read("k").await.unwrap();
+    fs::rename(cluster.data_dir(2), cluster.dir().join("aside")).unwrap();
+    cluster.launch(2);
+    until_done(&cluster, 0, remedy.trim_start_matches("raftctl ")).await;
+    for client in [client, other] {
+        assert_eq!(eventually("a read", || client.read("k")).await.as_deref(), Some(VICTIM));
+    }
 }
 
-/// Members with equal data, with users, compare it again and again, and nothing is raised.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_with_equal_data_raise_nothing() {
-    let flags = ["--corrupt-check-time=100ms", "--initial-corrupt-check", "--bcrypt-cost=4"];
-    let flags = flags.map(str::to_owned).to_vec();
-    let cluster = Cluster::start(Settings { flags, ..Settings::default() }).await;
-    let root = crate::users::lock(&cluster.client(0)).await;
-    for number in 0..200 {
-        root.write("k", &number.to_string()).await.unwrap();
+async fn an_operator_can_log_in_at_a_stopped_member_and_disarm_its_alarm() {
+    let flags = vec!["--bcrypt-cost=4".to_owned()];
+    let mut cluster = Cluster::start(Settings { flags, ..Settings::default() }).await;
+    crate::users::lock(&cluster.client(0)).await.write("k", VICTIM).await.unwrap();
+    diverge(&mut cluster).await;
+    shows(&cluster, 2, "/metrics", STOPPED).await;
+    let ann = cluster.client(2).as_user("ann", "a secret").await.unwrap();
+    assert!(ann.alarm(pb::AlarmRequest { action: 2, member_id: 0, alarm: 0 }).await.is_err());
+    assert!(until_done(&cluster, 2, "--user=root:top alarm disarm").await.contains("CORRUPT"));
+    cluster.log(2).wait_for(0, "serving again").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_majority_both_members_report_the_difference_and_keep_serving() {
+    let flags = vec!["--corrupt-check-time=1s".to_owned()];
+    let mut cluster = Cluster::start(Settings { members: 2, flags, ..Settings::default() }).await;
+    let client = cluster.client(1);
+    eventually("a write", || client.write("k", VICTIM)).await;
+    diverge(&mut cluster).await;
+    for member in 0..2 {
+        shows(&cluster, member, "/metrics", "raftd_peers_with_different_data 1").await;
     }
+    for member in 0..2 {
+        until_done(&cluster, member, "endpoint health").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_and_compactions_during_the_comparisons_raise_no_alarm() {
+    let flags = vec!["--corrupt-check-time=100ms".to_owned()];
+    let cluster = Cluster::start(Settings { flags, ..Settings::default() }).await;
+    let client = cluster.client(0);
     for member in 0..3 {
-        let port = cluster.ports().client(member);
-        eventually("its hash was asked for", async || {
-            let metrics = http(port, "GET", "/metrics").await.unwrap().body;
-            let asked = |line: &&str| {
-                line.contains("HashKV") && line.contains("\"OK\"") && !line.ends_with(" 0")
-            };
-            metrics.lines().find(asked).map(drop).ok_or("it was not")
+        eventually("the member has hashed its store ten times", async || {
+            let revision = client.write("k", "v").await?;
+            client
+                .compact(pb::CompactionRequest { revision: revision - 1, physical: false })
+                .await?;
+            client.write("k", "w").await?;
+            let metrics = http(cluster.ports().client(member), "GET", "/metrics").await.unwrap();
+            let name = "etcd_mvcc_hash_rev_duration_seconds_count ";
+            let count = metrics.body.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+            if count.len() > 1 { Ok(()) } else { Err(Status::not_found("not yet")) }
         })
         .await;
-        assert_eq!(http(port, "GET", "/readyz").await.unwrap().status, 200);
-        assert!(
-            ["data differs", "has diverged", "compare data"]
-                .iter()
-                .all(|text| cluster.log(member).find(text).is_none())
-        );
+    }
+    for member in 0..3 {
+        assert_eq!(cluster.log(member).find("diverged"), None);
     }
 }

@@ -6,6 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use raft_api::etcdserverpb as pb;
+use raft_api::is_not_serving;
 use raft_api::membership::{Readmit, change::Kind};
 use raft_api::tonic::Code;
 use raft_server::server::REMOVED_STATUS;
@@ -15,6 +16,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::backups::{restore, save};
+use crate::corruption::until_done;
 use crate::membership::{votes, wait_for};
 use crate::recovery::recover_member;
 
@@ -89,11 +91,19 @@ async fn serves_nothing(cluster: &Cluster, member: usize) {
     assert_eq!(probe.unwrap().status, 503);
 }
 
-/// Checks that one member lists the alarm CORRUPT for another.
-async fn lists_alarm(cluster: &Cluster, member: usize, about: usize) {
-    let alarms = cluster.client(member).alarm(pb::AlarmRequest::default()).await.unwrap().alarms;
-    let (member_id, alarm) = (cluster.member_id(about), pb::AlarmType::Corrupt.into());
-    assert!(alarms.contains(&pb::AlarmMember { member_id, alarm }), "{alarms:?}");
+/// Checks that a member has stopped, also after a restart, and lists its own alarm CORRUPT.
+async fn stays_stopped(cluster: &mut Cluster, member: usize, kind: &str, remedy: &str) {
+    reports(cluster, member, kind, &[remedy]).await;
+    cluster.kill(member).await;
+    cluster.launch(member);
+    reports(cluster, member, kind, &[remedy]).await;
+    serves_nothing(cluster, member).await;
+    let client = cluster.client(member);
+    assert!(is_not_serving(&client.write("k", "v").await.unwrap_err()));
+    assert!(is_not_serving(&client.backup().await.unwrap_err()));
+    let alarms = client.alarm(pb::AlarmRequest::default()).await.unwrap().alarms;
+    let (member_id, alarm) = (cluster.member_id(member), pb::AlarmType::Corrupt.into());
+    assert_eq!(alarms, [pb::AlarmMember { member_id, alarm }]);
 }
 
 /// "Lost disk": the member starts with an empty directory and is readmitted through another one.
@@ -176,38 +186,39 @@ async fn the_survivor_of_a_majority_of_empty_disks_is_recovered_with_all_writes(
     all_is_well(&cluster).await;
 }
 
-/// Two empty members bootstrap the cluster again while the third is down, and get ahead of it by
-/// terms, entries and a snapshot. The third takes none of that, and both sides report two
-/// histories.
+/// The first member lists only itself, and starts on an empty disk while the others are down.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_history_does_not_overwrite_the_last_copy_of_the_first() {
-    let flags = ["--snapshot-count=20", "--snapshot-catchup-entries=5"];
-    let mut cluster = Cluster::start(settings("new", &flags)).await;
-    write(&cluster.client(2), "precious", 8).await;
+async fn a_second_cluster_stops_when_it_meets_the_original_and_is_readmitted() {
+    let mut cluster = Cluster::start(Settings { members: 1, ..settings("new", &[]) }).await;
+    let first = cluster.client(0);
+    for _ in 0..2 {
+        let new = cluster.add_place();
+        let url = cluster.peer_url(new);
+        let id = eventually("it is added", || first.add_member(&url, false)).await.id;
+        cluster.set_flags(new, &["--initial-cluster-state=existing".to_owned()]);
+        cluster.restart(new).await;
+        wait_for(&first, "it votes", |shown| votes(shown, id)).await;
+    }
+    write(&first, "precious", 8).await;
     cluster.kill_all().await;
-    for member in [0, 1] {
-        cluster.wipe(member);
-        cluster.launch(member);
-    }
-    for _ in 0..3 {
-        let leader = cluster.leader().await;
-        let request = pb::MoveLeaderRequest { target_id: cluster.member_id(1 - leader) };
-        // An election instead of the transfer begins a new term, too.
-        _ = cluster.client(leader).move_leader(request).await;
-    }
-    write(&cluster.client(0), "other", 50).await;
+    cluster.wipe(0);
+    cluster.set_flags(0, &[cluster.list_of(&[0])]);
+    cluster.restart(0).await;
+    write(&first, "other", 1).await;
 
-    cluster.launch(2);
-    reports(&cluster, 2, "two_histories", &["two separate clusters share one ID"]).await;
-    for member in [0, 1] {
-        reports(&cluster, member, "two_histories", &[&named(&cluster, 2)]).await;
-        lists_alarm(&cluster, member, 2).await;
+    (1..3).for_each(|member| cluster.launch(member));
+    let remedy = format!("member readmit {:x}", cluster.member_id(0));
+    stays_stopped(&mut cluster, 0, "second_cluster", &remedy).await;
+    for member in 1..3 {
+        until_done(&cluster, member, "endpoint health").await;
     }
-    serves_nothing(&cluster, 2).await;
 
-    recover_and_grow(&mut cluster, 2).await;
-    let client = cluster.client(0);
-    assert_eq!((count(&client, "precious").await, count(&client, "other").await), (8, 0));
+    cluster.kill(0).await;
+    fs::rename(cluster.data_dir(0), cluster.dir().join("aside")).unwrap();
+    cluster.launch(0);
+    until_done(&cluster, 1, &remedy).await;
+    assert_eq!((count(&first, "precious").await, count(&first, "other").await), (8, 0));
+    all_is_well(&cluster).await;
 }
 
 /// The leader keeps running, so it notices what the disk lacks. No operator is needed.
@@ -251,26 +262,27 @@ async fn with_lost_writes() -> (Cluster, usize) {
 
     cluster.process(holder).resume();
     let words = [&*format!("{} still has those writes", named(&cluster, holder))];
-    for member in 0..3 {
-        reports(&cluster, member, "lost_writes", &words).await;
+    reports(&cluster, holder, "lost_writes", &words).await;
+    for member in [set_back, down] {
+        reports(&cluster, member, "missing_writes", &[&named(&cluster, holder)]).await;
     }
     (cluster, holder)
 }
 
-/// The member that has the writes serves nothing, also after a restart, and the others raise the
-/// alarm. The alarm ends when that member is readmitted with an empty directory.
+/// No member serves, even after a restart. One command resumes the members that lack the writes.
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_writes_raise_an_alarm_until_the_operator_gives_them_up() {
+async fn lost_writes_stop_the_cluster_until_the_operator_gives_them_up() {
     let (mut cluster, holder) = with_lost_writes().await;
     let other = (holder + 1) % 3;
     serves_nothing(&cluster, holder).await;
     cluster.kill(holder).await;
+    stays_stopped(&mut cluster, other, "missing_writes", "raftctl alarm disarm").await;
     cluster.launch(holder);
     reports(&cluster, holder, "lost_writes", &["still has those writes"]).await;
     serves_nothing(&cluster, holder).await;
-    lists_alarm(&cluster, other, holder).await;
-    lists_alarm(&cluster, (holder + 2) % 3, holder).await;
 
+    until_done(&cluster, other, "alarm disarm").await;
+    assert_eq!(count(&cluster.client((holder + 2) % 3), "since").await, 1);
     readmit_empty(&mut cluster, holder, other).await;
     let client = cluster.client(holder);
     assert_eq!((count(&client, "lost").await, count(&client, "since").await), (0, 1));
@@ -281,7 +293,6 @@ async fn lost_writes_raise_an_alarm_until_the_operator_gives_them_up() {
 async fn lost_writes_are_recovered_from_the_member_that_has_them() {
     let (mut cluster, holder) = with_lost_writes().await;
     let other = (holder + 1) % 3;
-    assert_eq!(save(&cluster, other, "backup").await.1.keys, 1);
     recover_and_grow(&mut cluster, holder).await;
     let client = cluster.client(other);
     assert_eq!((count(&client, "lost").await, count(&client, "since").await), (10, 0));

@@ -9,6 +9,7 @@ use raft_tests::{
 use serde_json::Value;
 use tokio::time::timeout;
 
+use crate::corruption::{VICTIM, corrupt, find_victim};
 use crate::library_tls::Authority;
 
 /// A service whose administration ports admit only alice. One CA has signed all certificates.
@@ -168,7 +169,7 @@ async fn an_administrator_checks_the_group_moves_its_leader_and_saves_a_backup()
     assert!(verified.contains("good, stock at index"), "{verified}");
     service.0.log(2).wait_for(0, "asked to save a backup").await;
 
-    for words in ["put color green", "get health", "lease list", "alarm list", "defrag"] {
+    for words in ["put color green", "get health", "lease list", "defrag"] {
         let error = service.alice(1, words).await.unwrap_err();
         assert!(error.contains("administration port of stock, not a key-value store"), "{error}");
     }
@@ -344,4 +345,33 @@ async fn raftctl_shows_the_console_of_raftd_as_its_user() {
     assert!(console_state(port, 1).await["service"].is_null());
     assert_eq!(http(port, "GET", "/console/top").await.unwrap().status, 200);
     assert_eq!(http(port, "POST", "/v3/kv/put").await.unwrap().status, 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_another_state_stops_until_its_alarm_is_disarmed() {
+    let mut service = Administered::start(3).await;
+    service.0.add(VICTIM, 1).await;
+    let place = find_victim(&service.0.data_dir(3)).await;
+    service.0.kill(3).await;
+    corrupt(place);
+    service.start_node(3);
+    // The first comparison is at entry 1,024.
+    let stock = service.0.client().await;
+    for _ in 0..33 {
+        let writes = (0..32).map(|_| stock.propose(("apples".to_owned(), 1)));
+        futures_util::future::join_all(writes).await.iter().for_each(|it| assert!(it.is_ok()));
+    }
+    service.until_it_says(3, "alarm list", "CORRUPT").await;
+    service.0.kill(3).await;
+    service.start_node(3);
+    service.until_it_says(3, "endpoint health", "raftctl member readmit").await;
+    service.until_it_says(3, "snapshot save stock.backup", "stopped serving").await;
+    assert_eq!(service.0.get_with(3, "/readyz", "stopped serving").await.status, 503);
+    service.until_done(1, "endpoint health").await;
+    for _ in 0..3 {
+        assert_eq!(service.0.quantity(VICTIM).await, 1);
+    }
+
+    assert!(service.until_done(3, "alarm disarm").await.contains("CORRUPT"));
+    service.0.log(3).wait_for(0, "serving again").await;
 }

@@ -40,7 +40,8 @@ impl GroupLoop {
         self.shared.set_durable(state.commit_index().min(state.log().durable()));
         self.shared.leader.store(leader, Ordering::Release);
         let now = self.clock.now();
-        if changed || now >= self.status_at {
+        let was_wrong = self.shared.health.is_proven_wrong.load(Ordering::Acquire);
+        if changed || now >= self.status_at || was_wrong != self.node.is_stopped() {
             let is_rare = self.is_loaded && self.registry.is_host;
             self.status_at =
                 now.after(if is_rare { LOADED_STATUS_INTERVAL } else { STATUS_INTERVAL });
@@ -70,7 +71,13 @@ impl GroupLoop {
         let troubles = self.troubles(self.clock.now());
         let before = self.shared.replace_troubles(troubles.clone());
         let kind = |trouble: &Trouble| (trouble.name(), trouble.node());
-        let is_new = |trouble: &Trouble| before.iter().all(|old| kind(old) != kind(trouble));
+        let is_new = |trouble: &Trouble| {
+            // Each obstacle to a start has a remedy of its own.
+            if matches!(trouble, Trouble::StartBlocked { .. }) {
+                return !before.contains(trouble);
+            }
+            before.iter().all(|old| kind(old) != kind(trouble))
+        };
         for trouble in troubles.into_iter().filter(is_new) {
             // On a host, a removal is the usual end of a move, and the end of the group is logged.
             let is_planned = self.registry.is_host && matches!(trouble, Trouble::Removed);

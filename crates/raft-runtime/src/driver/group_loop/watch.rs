@@ -5,13 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_core::{Index, ReadMode, Time, Trouble};
+use raft_core::{Index, NodeId, ReadMode, Time, Trouble};
 use raft_storage::{Applier, SnapshotManager};
+use tokio::sync::oneshot;
 
 use super::{GroupLoop, Newcomer};
 use crate::driver::apply;
+use crate::shared::input::Finding;
 use crate::shared::pending::Refusal;
 use crate::telemetry::catch_up::Tracker;
+
+const DIFFERS: &str = "they have different states after the same entry; make sure that `apply` is \
+                       deterministic, and see docs/library/errors.md#replicas-that-differ";
 
 /// What the main loop knows about its state machine.
 pub(crate) struct Watch {
@@ -24,8 +29,8 @@ pub(crate) struct Watch {
     /// How far the state machine was when it was last seen at work, and since when.
     seen: Option<(apply::Progress, Time)>,
     pub(super) newcomer: Option<Box<Newcomer>>,
-    /// Set while the last fingerprint differs from that of the leader.
-    differs: Option<Box<Trouble>>,
+    /// A member whose state differed from this replica's in the last comparison.
+    differs: Option<NodeId>,
     pub(super) catch_up: Tracker,
     /// When the progress was last logged, or the replica fell behind.
     pub(super) logged_at: Option<Time>,
@@ -88,17 +93,35 @@ impl GroupLoop {
             && published.swap(seems_removed, Ordering::AcqRel) != seems_removed
     }
 
-    pub(super) fn note_comparison(&mut self, differs: Option<Box<Trouble>>) {
-        self.watch.differs = differs;
+    pub(super) fn note_comparison(&mut self, finding: &Finding) {
+        self.watch.differs = match finding {
+            Finding::Same => None,
+            Finding::Differs(peer) => Some(*peer),
+            Finding::Wrong => {
+                self.node.mark_state_wrong();
+                None
+            }
+        };
         self.publish(true);
+    }
+
+    pub(super) fn resume_serving(&mut self, now: Time, done: oneshot::Sender<()>) {
+        if self.node.keep_log(now) {
+            tracing::warn!(target: "decision", "serving again: an operator accepted this data");
+        }
+        self.publish(true);
+        // The caller may have dropped its future.
+        let _ = done.send(());
     }
 
     /// The troubles of the protocol, and those of the state machine.
     pub(super) fn troubles(&mut self, now: Time) -> Vec<Trouble> {
         let mut troubles = self.node.troubles();
+        self.add_obstacle(&mut troubles);
         let members = self.node.state().membership();
         troubles.extend(self.watch.newcomer.iter().flat_map(|it| it.troubles(members)));
-        troubles.extend(self.watch.differs.as_deref().cloned());
+        let differs = self.watch.differs.filter(|peer| members.members().contains_key(peer));
+        troubles.extend(differs.map(|peer| Trouble::OtherState { peer, reason: DIFFERS.into() }));
         let unreadable = self.watch.unreadable.clone();
         troubles.extend(unreadable.map(|reason| Trouble::UnreadableSnapshot { reason }));
         let Watch { seen, patience, .. } = &mut self.watch;

@@ -56,7 +56,7 @@ const SHAPES: &[(Shape, &[&str])] = &[
     (time(10), &["backup-log-interval"]),
     (time(100), &["grpc-keepalive-timeout", "watch-progress-notify-interval"]),
     (time(1000), &["backup-interval", "replace-voter-after", "grpc-keepalive-interval"]),
-    (time(1000), &["corrupt-check-time", "compact-hash-check-time"]),
+    (time(1000), &["corrupt-check-time"]),
     (time(60_000), &["backup-retention-age"]),
     (number("ms", 10), &["heartbeat-interval"]),
     (number("ms", 100), &["election-timeout"]),

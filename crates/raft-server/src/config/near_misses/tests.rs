@@ -242,8 +242,6 @@ fn a_setting_that_another_one_defeats_is_named() {
         (("tls-min-version", "TLS1.3"), &[]),
         (("self-signed-cert-validity", "5"), &[]),
         (("log-rotation-config-json", "{}"), &[]),
-        (("compact-hash-check-time", "5m"), &[]),
-        (("compact-hash-check-time", "0"), &["--compact-hash-check-enabled"]),
         (("auto-compaction-mode", "revision"), &[]),
         (("auto-compaction-retention", "1"), &["--auto-compaction-mode=revision"]),
         (("grpc-keepalive-interval", "5s"), &["--grpc-keepalive-timeout=0"]),

@@ -54,7 +54,7 @@ impl PeerReport {
             lag: scheduler.map(|scheduler| millis(scheduler.report(member).lag)),
             stored_series: scheduler.map_or(0, |scheduler| scheduler.stored.get()),
             clock: clock::unix_millis(),
-            is_corrupt: member.state().is_corrupt,
+            is_corrupt: member.raft().is_proven_wrong(),
         }
     }
 }

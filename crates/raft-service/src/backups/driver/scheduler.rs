@@ -10,7 +10,7 @@ use raft_archive::{Archive, Event, Facts, Keeper, Report, Schedule, Tail};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::jobs::{self, on_thread};
+use super::jobs;
 use super::stored::StoredSeries;
 use super::{Exit, Member};
 use crate::backups::BackupConfig;
@@ -37,7 +37,6 @@ pub struct Scheduler {
     counts: Mutex<Counts>,
     /// When a failure was last logged. It's cleared once the backups have recovered.
     failure_logged_at: Mutex<Option<u64>>,
-    first_start: Mutex<FirstStart>,
 }
 
 /// The events that a scheduler has counted.
@@ -50,17 +49,6 @@ pub struct Counts {
     pub full_backups: u64,
     /// The full backups that were taken because the backed-up log had a gap.
     pub gaps: u64,
-}
-
-/// What the backup location says about whether an empty member may bootstrap a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FirstStart {
-    /// The member hasn't looked yet, or it has found a leader and stopped looking.
-    Unknown,
-    /// The location has backups or can't be read. The string explains that to the operator.
-    Refused(String),
-    /// The location has no backups.
-    Allowed,
 }
 
 impl Scheduler {
@@ -89,7 +77,6 @@ impl Scheduler {
             jobs: JoinSet::new().into(),
             counts: Mutex::default(),
             failure_logged_at: Mutex::default(),
-            first_start: Mutex::new(FirstStart::Unknown),
         })
     }
 
@@ -98,39 +85,33 @@ impl Scheduler {
         &self.tail
     }
 
-    /// Returns what [`look_before_bootstrap`](Self::look_before_bootstrap) has found so far.
-    pub fn first_start(&self) -> FirstStart {
-        self.first_start.lock().clone()
-    }
-
-    /// Looks for backups every `interval`, until there are none or the member has found a leader.
+    /// Checks that the backup location has no backups. This blocks.
     ///
     /// When all disks are empty, the members can't tell a disaster from a first start. Only the
-    /// backup location can, so an empty member must not bootstrap a cluster before
-    /// [`first_start`](Self::first_start) allows it.
-    pub async fn look_before_bootstrap(&self, member: &impl Member, interval: Duration) {
+    /// backup location can, so an empty member must not bootstrap a cluster before this succeeds.
+    /// `restore_advice` tells an operator how to restore the backups at a location.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message for the operator if the location has backups or can't be read.
+    pub fn check_before_bootstrap(
+        &self,
+        restore_advice: impl FnOnce(&raft_archive::Location) -> String,
+    ) -> Result<(), String> {
         let location = &self.config.location;
-        while member.raft().metrics().status().counters.leader_changes == 0 {
-            let archive = self.archive.clone();
-            let objection = match on_thread(move || Ok(archive.all_histories()?.is_empty())).await {
-                Ok(true) => {
-                    *self.first_start.lock() = FirstStart::Allowed;
-                    return;
-                }
-                Ok(false) => format!(
-                    "refusing to bootstrap: {location} has backups of an existing cluster; start \
-                     the members that have data, or if all disks are lost, {}",
-                    member.restore_advice(location)
-                ),
-                Err(error) => format!(
-                    "waiting to bootstrap: cannot check whether {location} has backups of an \
-                     existing cluster: {error}"
-                ),
-            };
-            *self.first_start.lock() = FirstStart::Refused(objection);
-            sleep(interval).await;
+        match self.archive.all_histories() {
+            Ok(series) if series.is_empty() => Ok(()),
+            Ok(_) => Err(format!(
+                "refusing to bootstrap: {location} has backups of an existing cluster; start the \
+                 members that have data, or if all disks are lost, {}; for a new, empty cluster, \
+                 start once without a backup location",
+                restore_advice(location)
+            )),
+            Err(error) => Err(format!(
+                "waiting to bootstrap: cannot check whether {location} has backups of an existing \
+                 cluster: {error}"
+            )),
         }
-        *self.first_start.lock() = FirstStart::Unknown;
     }
 
     /// Calls the keeper with the member's current facts.
@@ -142,7 +123,7 @@ impl Scheduler {
         let (mut keeper, mut facts) = (self.keeper.lock(), Facts::default());
         (facts.now, facts.clock) = (clock::monotonic_millis(), clock::unix_millis());
         let (raft, state) = (member.raft(), member.state());
-        let leads = raft.leader() == Some(raft.id()) && !state.is_corrupt;
+        let leads = raft.leader() == Some(raft.id()) && !raft.is_proven_wrong();
         facts.leads = leads.then(|| raft.term().get());
         facts.applied = state.applied;
         facts.was_series_stored = state.series.as_ref().is_some_and(|series| {
@@ -238,9 +219,11 @@ impl Scheduler {
         if self.tail.last_index() == 0 {
             return true;
         }
+        if member.raft().is_proven_wrong() {
+            return false;
+        }
         self.ask(&**member, Keeper::stop);
-        let is_corrupt = member.state().is_corrupt;
-        let is_whole = !is_corrupt && timeout(FLUSH_TIME_MAX, self.run(member)).await == Ok(true);
+        let is_whole = timeout(FLUSH_TIME_MAX, self.run(member)).await == Ok(true);
         if !is_whole {
             let (location, revision) = (&self.config.location, member.state().revision);
             tracing::warn!(

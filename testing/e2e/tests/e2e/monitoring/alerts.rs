@@ -16,7 +16,6 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::ALERTS;
-use crate::corruption::lie;
 use crate::kv::delete;
 
 /// The time at which the alerts are checked. It's longer than every `for` in the rules.
@@ -239,26 +238,6 @@ async fn a_hung_disk_that_blocks_commits_is_critical() {
     wait_for_silence(&cluster).await;
 }
 
-/// The member with the wrong data runs no checks, so it never raises the `CORRUPT` alarm itself.
-#[tokio::test(flavor = "multi_thread")]
-async fn different_data_that_only_a_peer_notices_is_critical() {
-    if !has_promtool().await {
-        return;
-    }
-    let mut cluster = Cluster::prepare(Settings::default());
-    let wrong_hashes = lie(cluster.cluster_id(2), cluster.member_id(2)).await;
-    cluster.set_flags(2, &[format!("--advertise-client-urls={wrong_hashes}")]);
-    cluster.set_flags(0, &["--corrupt-check-time=1s".to_owned()]);
-    (0..3).for_each(|member| cluster.launch(member));
-    cluster.ready(2).await;
-    wait_for_critical(&cluster, &["RaftdDataDiffers"]).await;
-
-    cluster.kill(2).await;
-    cluster.set_flags(2, &[]);
-    cluster.restart(2).await;
-    wait_for_silence(&cluster).await;
-}
-
 const ON: Values = Values::Constant(1.0);
 const OFF: Values = Values::Constant(0.0);
 const HUGE: Values = Values::Constant(1e12);
@@ -279,7 +258,10 @@ const CRITICAL: &[(&str, Values, &str)] = &[
     (r#"raft_trouble{kind="majority_empty""#, ON, "RaftMajorityEmpty"),
     (r#"raft_trouble{kind="two_histories""#, ON, "RaftTwoHistories"),
     (r#"raft_trouble{kind="other_cluster""#, ON, "RaftTwoHistories"),
+    (r#"raft_trouble{kind="second_cluster""#, ON, "RaftTwoHistories"),
     (r#"raft_trouble{kind="lost_writes""#, ON, "RaftWritesLost"),
+    (r#"raft_trouble{kind="missing_writes""#, ON, "RaftWritesLost"),
+    (r#"raft_trouble{kind="wrong_state""#, ON, "RaftStatesDiffer"),
     (r#"raft_trouble{kind="other_state""#, ON, "RaftStatesDiffer"),
     (r#"raft_trouble{kind="state_machine_hangs""#, ON, "RaftStateMachineHangs"),
 ];

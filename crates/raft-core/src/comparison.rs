@@ -1,0 +1,120 @@
+//! Decides from the hashes of the members' states whether this replica's state is wrong.
+//!
+//! Replicas that have applied the same entries must have the same state. If nodes 1 and 2 have the
+//! hash `a` after entry 1024, and node 3 has `b`, then node 3 is wrong and has to stop serving. If
+//! node 2 is down, nodes 1 and 3 only know that one of them is wrong, so neither stops.
+//!
+//! Each replica judges only itself. Two quorums share a voter, so a quorum that agrees is never
+//! found to be wrong.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use crate::{Membership, NodeId};
+
+/// The result of comparing this replica's state with those of the other members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Comparison {
+    /// Whether this replica's state is right.
+    pub verdict: Verdict,
+    /// The members whose states differ from this replica's.
+    pub differing: Vec<NodeId>,
+}
+
+/// What the hashes of the members prove about this replica's state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Verdict {
+    /// A quorum has this replica's latest state.
+    Right,
+    /// A quorum agrees on another state, and outnumbers the members that agree with this replica.
+    Wrong,
+    /// Too few members have a hash to compare, or no quorum agrees.
+    #[default]
+    Undecided,
+}
+
+impl Comparison {
+    /// Compares the hashes of `me` with those of the other members.
+    ///
+    /// Each member has a list of hashes, oldest first. Each hash comes with a point in the log,
+    /// such as an index, and only hashes of the same point are compared. A member without a hash
+    /// for a point counts for neither side.
+    pub fn of<P: PartialEq>(
+        me: NodeId,
+        membership: &Membership,
+        hashes: &BTreeMap<NodeId, Vec<(P, u64)>>,
+    ) -> Self {
+        let mut result = Self::default();
+        for (age, (point, own)) in hashes.get(&me).into_iter().flatten().rev().enumerate() {
+            let hash_of = |node| Some(hashes.get(&node)?.iter().find(|it| it.0 == *point)?.1);
+            let members = || membership.members().keys().copied();
+            let count = |hash| members().filter(|node| hash_of(*node) == Some(hash)).count();
+            let has_quorum = |hash| membership.has_quorum(|node| hash_of(node) == Some(hash));
+            if result.differing.is_empty() {
+                let differs = |node: &NodeId| hash_of(*node).is_some_and(|hash| hash != *own);
+                result.differing = members().filter(differs).collect();
+            }
+            match members().filter_map(hash_of).find(|hash| has_quorum(*hash)) {
+                Some(agreed) if count(agreed) > count(*own) => result.verdict = Verdict::Wrong,
+                Some(agreed) if agreed == *own && age == 0 => result.verdict = Verdict::Right,
+                Some(_) => {}
+                // Slower members may only have an older point.
+                None => continue,
+            }
+            break;
+        }
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{Right, Undecided, Wrong};
+    use super::*;
+    use crate::Member;
+
+    fn node(id: u64) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    /// Each word has the hashes of one member, with `-` for a point that it lacks. The members
+    /// after the first `voters` are learners.
+    fn verdicts(voters: u64, states: &str) -> Vec<Verdict> {
+        let list = |word: &str| {
+            let all = word.bytes().map(u64::from).enumerate();
+            all.filter(|(_, hash)| *hash != u64::from(b'-')).collect::<Vec<_>>()
+        };
+        let hashes: BTreeMap<_, _> = (1..).map(node).zip(states.split(' ').map(list)).collect();
+        let members = hashes.keys().map(|id| (*id, Member::default())).collect();
+        let mut membership = Membership::bootstrap(members);
+        membership.voters.retain(|id| id.get() <= voters);
+        hashes.keys().map(|me| Comparison::of(*me, &membership, &hashes).verdict).collect()
+    }
+
+    #[test]
+    fn only_a_minority_is_wrong() {
+        for (voters, states, expected) in [
+            (1, "a", &[Right][..]),
+            (3, "a a b", &[Right, Right, Wrong]),
+            (3, "a a -", &[Right, Right, Undecided]),
+            (3, "a b -", &[Undecided; 3]),
+            (3, "a b c", &[Undecided; 3]),
+            (2, "a b", &[Undecided; 2]),
+            (4, "a a b b", &[Undecided; 4]),
+            (5, "a a b - -", &[Undecided; 5]),
+            (5, "a a a b c", &[Right, Right, Right, Wrong, Wrong]),
+            // Learners can be wrong, but they can't outvote a quorum.
+            (1, "a b", &[Right, Undecided]),
+            (2, "a a b", &[Right, Right, Wrong]),
+            (3, "a a b -", &[Right, Right, Wrong, Undecided]),
+            (3, "a a b b b", &[Right, Right, Undecided, Undecided, Undecided]),
+            // The latest point at which a quorum agrees decides.
+            (3, "aa a- bb", &[Undecided, Right, Wrong]),
+            (3, "aa aa ba", &[Right; 3]),
+            (3, "aa a- ab", &[Undecided, Right, Undecided]),
+        ] {
+            assert_eq!(verdicts(voters, states), expected, "{voters} voters: {states}");
+        }
+    }
+}
