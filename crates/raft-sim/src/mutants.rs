@@ -417,10 +417,10 @@ pub const REGISTRY: &[Mutant] = &[
     mutant("I2f", "ID DUR", "A sole voter that restarts leads before later members can call."),
     mutant("I3a", "ID DUR", "A member keeps voting after its disk was rolled back."),
     mutant("I3b", "ID DUR", "A replica discards committed entries that the leader has lost."),
-    mutant("I4a", "ID DUR", "A replica accepts proposals after its log is proven wrong."),
-    mutant("I4b", "ID DUR", "A replica forgets at a restart that its log is proven wrong."),
+    mutant("J33", "ID DUR", "A replica accepts proposals after its log is proven wrong."),
+    mutant("J34", "ID DUR", "A replica forgets at a restart that its log is proven wrong."),
     mutant(
-        "I4c",
+        "J35",
         "ID DUR",
         "A leader keeps serving although a member proves that writes are lost.",
     ),

@@ -41,6 +41,7 @@ mod kv_errors;
 mod lag;
 mod leadership;
 mod leases;
+mod library_hosts;
 mod library_tls;
 mod locks;
 mod membership;
