@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::handle::raft::Raft;
-use crate::remote::identity::{Affiliation, Groups};
+use crate::remote::identity::{Affiliation, OnlyGroup};
 use crate::remote::listener::Node;
 use crate::remote::wire::Welcome;
 
@@ -82,7 +82,7 @@ pub(super) fn affiliation(node: &Node) -> Affiliation {
             let Fact::Listener { address, .. } = fact else { return None };
             address.first_chunk().copied().map(u128::from_le_bytes)
         }));
-        return Affiliation { groups: Groups::Any, marks };
+        return Affiliation { only_group: None, marks };
     };
     let membership = raft.node.shared.status.borrow().membership.clone();
     let disks = membership.members().values().filter_map(|member| member.incarnation);
@@ -98,16 +98,20 @@ pub(super) fn affiliation(node: &Node) -> Affiliation {
         let numbers = lineage.leaders().map(|(_, number)| number).filter(|number| *number != 0);
         marks.extend(numbers.map(|number| id ^ u128::from(number)));
     }
-    Affiliation {
-        groups: Groups::One { lineage: applied_lineage(raft).map(HistoryId::get) },
-        marks,
-    }
+    let lineage = committed_lineage(raft).map(HistoryId::get);
+    Affiliation { only_group: Some(OnlyGroup { lineage }), marks }
 }
 
-/// Returns the lineage of a replica's state. Unlike the lineage in the replica's status, this one
-/// is committed, so no later leader can replace it.
-pub(super) fn applied_lineage(raft: &Raft) -> Option<HistoryId> {
-    raft.node.log.pulse.effects().last()?.history
+/// Returns the lineage of a replica's log once it's committed, so that no later leader can replace
+/// it.
+pub(super) fn committed_lineage(raft: &Raft) -> Option<HistoryId> {
+    let applied = raft.node.log.pulse.effects().last();
+    // A database that is ahead of the replay of its log has no position, but it serves queries.
+    applied.and_then(|position| position.history).or_else(|| {
+        let status = raft.node.shared.status.borrow();
+        let lineage = status.membership.history()?;
+        (lineage.since().index <= status.commit_index).then(|| lineage.id())
+    })
 }
 
 /// The nodes that may have a group, with their peer addresses.

@@ -51,7 +51,8 @@ const DIAL_PATIENCE: Duration = Duration::from_millis(250);
 ///
 /// A client stays with the cluster that it started with. A cluster that was restored or recovered
 /// onto new disks may be missing writes, so it counts as another cluster, and calls fail with
-/// `Unreachable`. To use that cluster, [`connect`](Self::connect) a new client.
+/// `Unreachable`. The same happens to the calls to one of many groups after that group was restored
+/// or recovered. To continue with the restored data, [`connect`](Self::connect) a new client.
 #[derive(Clone)]
 pub struct Client {
     pub(super) cluster: Arc<Cluster>,
@@ -70,7 +71,7 @@ pub struct ConnectError(String);
 pub(super) struct Cluster {
     dialer: Arc<Dialer>,
     runtime: Handle,
-    known: Arc<Mutex<KnownCluster>>,
+    pub(super) known: Arc<Mutex<KnownCluster>>,
     /// The given addresses, then the nodes that were named or found by exploring.
     nodes: Mutex<Vec<Arc<Node>>>,
     /// Connections end when this is dropped.

@@ -17,7 +17,7 @@ use crate::lock::Mutex;
 use crate::remote::Action;
 use crate::remote::client::{Cluster, TIMEOUT};
 use crate::remote::connection::{Connection, Done};
-use crate::remote::route::{Attempts, Route};
+use crate::remote::route::{Attempts, OTHER_LINEAGE, Route};
 use crate::remote::service::{Queries, Served, format, shape};
 use crate::remote::wire::{Ask, Failure, SessionKey};
 use crate::typed::replicated::Replicated;
@@ -191,6 +191,10 @@ impl Group {
                 sent.await.map_err(|_| Failure::Unanswered)?
             };
             let failure = match attempt.await {
+                // A node of version 0.4 applies the command without checking the lineage.
+                Ok(done) if self.accept(&done).is_err() => {
+                    return Err(WriteError::UnreadableAnswer { reason: OTHER_LINEAGE.to_owned() });
+                }
                 Ok(done) => return Ok(done),
                 Err(failure @ (Failure::AnswerGone | Failure::SessionLost)) => {
                     return Err(failure.of_write(after));
@@ -228,7 +232,11 @@ impl Group {
             }
             Box::pin(self.open_session(connection, call)).await?;
         };
-        let ask = Ask::Propose { session, serial, answered };
+        let lineage = self.route.cluster.known.lock().lineage(self.id);
+        let ask = match lineage.filter(|_| connection.evidence.checks_lineage) {
+            Some(lineage) => Ask::ProposeIn { lineage: lineage.get(), session, serial, answered },
+            None => Ask::Propose { session, serial, answered },
+        };
         call.sent();
         let result = connection.call((self.id.get(), ask), command).await;
         match &result {
@@ -250,10 +258,27 @@ impl Group {
             let mut key = SessionKey::default();
             let no_key = |error| Failure::Refused(format!("cannot get random numbers: {error}"));
             getrandom::fill(&mut key).map_err(no_key)?;
-            at.call((self.id.get(), Ask::Open(key)), &[]).await?;
+            self.accept(&at.call((self.id.get(), Ask::Open(key)), &[]).await?)?;
             self.session.lock().opened(key);
         }
         Ok(())
+    }
+
+    /// Binds the client to the lineage of a group's first result, and fails for any other lineage.
+    fn accept(&self, done: &Done) -> Result<(), Failure> {
+        self.route.cluster.known.lock().pin(self.id, done.position.0.history);
+        self.check_lineage(done)
+    }
+
+    fn check_lineage(&self, done: &Done) -> Result<(), Failure> {
+        if !self.route.cluster.known.lock().is_other_lineage(self.id, done.position.0.history) {
+            Ok(())
+        } else if done.leader == 0 {
+            // This may be a leftover from before the restore, which says nothing about the group.
+            Err(Failure::Elsewhere(OTHER_LINEAGE.to_owned()))
+        } else {
+            Err(Failure::OtherHistory)
+        }
     }
 
     /// Fails if this program and the node would misread each other's values.
@@ -268,6 +293,8 @@ impl Group {
             return Ok(());
         }
         let types = Box::pin(connection.call((self.id.get(), Ask::Types(action)), &[])).await?;
+        // Even a leftover replica describes its types, so this reply must not bind the client.
+        self.check_lineage(&types)?;
         let no_types =
             |_| Failure::Refused("the node is running a newer version of the library".to_owned());
         let [calls, stored]: [Shape; 2] = postcard::from_bytes(&types.value).map_err(no_types)?;
@@ -298,6 +325,7 @@ impl Group {
                 let connection = attempts.connect().await?;
                 self.compare(&self.route, &connection, ask.action(), state).await?;
                 let done = connection.call((self.id.get(), ask), value).await?;
+                self.accept(&done)?;
                 self.route.follow(done.leader, &connection);
                 Ok(done)
             };
@@ -320,6 +348,7 @@ impl Group {
                 let asked = async {
                     self.compare(route, &connection, Action::Follow, None).await?;
                     let done = connection.call((self.id.get(), Ask::Changes(at)), &[]).await?;
+                    self.accept(&done)?;
                     // Any member has the feed, so it need not burden the leader.
                     route.follow(0, &connection);
                     Ok(done)

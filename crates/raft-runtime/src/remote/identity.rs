@@ -8,15 +8,18 @@
 //! To prevent this, every node shows its *marks*, which are random numbers that only the nodes of
 //! its cluster know, such as the IDs of their disks. The client collects the marks of the first
 //! node that has data. From then on, it accepts only nodes that show one of those marks, and it
-//! collects their marks too, so it keeps up while members are replaced. If the nodes run a single
-//! group, the client also requires every reply to come from the same log lineage. That catches a
-//! member that lost its disk and bootstrapped a second group.
+//! collects their marks too, so it keeps up while members are replaced.
+//!
+//! The client also requires all replies of a group to come from the same log lineage. That catches
+//! a group that was restored or recovered within its cluster, and a member that lost its disk and
+//! bootstrapped a second group. If the nodes run a single group, another lineage means another
+//! cluster. If they run many, it fails only the calls to that group.
 //!
 //! Marks guard against accidents. Only TLS keeps out a node that lies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use raft_core::HistoryId;
+use raft_core::{GroupId, HistoryId};
 use serde::{Deserialize, Serialize};
 
 use crate::remote::wire::Welcome;
@@ -24,21 +27,28 @@ use crate::remote::wire::Welcome;
 /// A client that has collected this many marks starts over with the marks of the latest node.
 const MARKS_MAX: usize = 1 << 16;
 
+/// The byte after an [`Affiliation`]. Version 0.4 neither sends nor reads it.
+const CHECKS_LINEAGE: u8 = 1;
+
 /// What a node appends to its [`Welcome`]. Version 0.3 neither sends nor reads it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Affiliation {
-    pub(super) groups: Groups,
+    /// `None` if the node runs many groups, whose lineages only its replies show.
+    pub(super) only_group: Option<OnlyGroup>,
     pub(super) marks: Vec<u128>,
 }
 
-/// How many groups a node runs.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) enum Groups {
-    /// Each group has its own lineage, and an operator can replace that within the cluster.
-    #[default]
-    Any,
-    /// The lineage is `None` until the node has applied an entry that names it.
-    One { lineage: Option<u128> },
+impl Affiliation {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        postcard::to_allocvec(&(self, CHECKS_LINEAGE)).expect("it has plain types")
+    }
+}
+
+/// The group of a node that runs just one.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct OnlyGroup {
+    /// This is `None` until the node has committed an entry that names the lineage.
+    pub(super) lineage: Option<u128>,
 }
 
 /// Everything that a node has said about who it is.
@@ -46,17 +56,27 @@ pub(super) enum Groups {
 pub(super) struct Evidence {
     cluster: u128,
     disk: u128,
-    groups: Groups,
+    only_group: Option<OnlyGroup>,
     marks: Vec<u128>,
+    /// Whether the node understands [`Ask::ProposeIn`](super::wire::Ask::ProposeIn).
+    pub(super) checks_lineage: bool,
 }
 
 impl Evidence {
     /// Combines a welcome with the bytes that follow it. The disks that a welcome names are marks
     /// too, and they are the only ones that a node of version 0.3 shows.
     pub(super) fn new(welcome: &Welcome, appended: &[u8]) -> Self {
-        let Affiliation { groups, mut marks } = postcard::from_bytes(appended).unwrap_or_default();
+        let (Affiliation { only_group, mut marks }, rest) =
+            postcard::take_from_bytes(appended).unwrap_or_default();
+        let checks_lineage = rest.first() == Some(&CHECKS_LINEAGE);
         marks.extend(welcome.nodes.iter().map(|(_, disk, _)| *disk));
-        Self { cluster: welcome.cluster, disk: welcome.incarnation, groups, marks }
+        Self {
+            cluster: welcome.cluster,
+            disk: welcome.incarnation,
+            only_group,
+            marks,
+            checks_lineage,
+        }
     }
 }
 
@@ -85,8 +105,8 @@ pub(super) enum Stranger {
 pub(super) struct KnownCluster {
     /// The cluster ID of the first node.
     id: Option<u128>,
-    /// The lineage of the cluster's only group.
-    lineage: Option<u128>,
+    /// The lineage of each group that the client has used.
+    lineages: BTreeMap<GroupId, HistoryId>,
     /// This is empty until a node has shown that it has data. A node with an empty disk knows
     /// nothing about its cluster, so relying on that node would lock out all the others.
     marks: BTreeSet<u128>,
@@ -95,11 +115,8 @@ pub(super) struct KnownCluster {
 impl KnownCluster {
     /// Checks a node that has sent a welcome, and collects its marks.
     pub(super) fn check_welcome(&mut self, node: &Evidence) -> Result<(), Stranger> {
-        let lineage = match node.groups {
-            Groups::One { lineage } => lineage,
-            Groups::Any => None,
-        };
-        self.check(node, lineage)?;
+        let lineage = node.only_group.and_then(|group| group.lineage);
+        self.check_reply(node, lineage.map(HistoryId::new))?;
         if !self.marks.is_empty() {
             if self.marks.len() >= MARKS_MAX && !node.marks.is_empty() {
                 self.marks.clear();
@@ -116,14 +133,11 @@ impl KnownCluster {
         node: &Evidence,
         lineage: Option<HistoryId>,
     ) -> Result<(), Stranger> {
-        self.check(node, lineage.map(HistoryId::get))
-    }
-
-    fn check(&mut self, node: &Evidence, lineage: Option<u128>) -> Result<(), Stranger> {
         if *self.id.get_or_insert(node.cluster) != node.cluster {
             return Err(Stranger::OtherId);
         }
-        if self.lineage.zip(lineage).is_some_and(|(known, shown)| known != shown) {
+        let has_one_group = node.only_group.is_some();
+        if has_one_group && self.is_other_lineage(GroupId::ZERO, lineage) {
             return Err(Stranger::OtherLineage);
         }
         if self.marks.is_empty() {
@@ -133,13 +147,31 @@ impl KnownCluster {
         } else if ![node.disk].iter().chain(&node.marks).any(|mark| self.marks.contains(mark)) {
             return Err(Stranger::NoSharedMark);
         }
-        if self.lineage.is_none() && matches!(node.groups, Groups::One { .. }) {
-            self.lineage = lineage;
+        if has_one_group && self.lineage(GroupId::ZERO).is_none() {
+            self.pin(GroupId::ZERO, lineage);
             // A welcome from before the bootstrap lacks this mark. Collecting it is safe, because
             // nodes show a lineage ID as a mark only if it's random.
-            self.marks.extend(lineage);
+            self.marks.extend(lineage.map(HistoryId::get));
         }
         Ok(())
+    }
+
+    /// Returns the lineage to which the client is bound in a group.
+    pub(super) fn lineage(&self, group: GroupId) -> Option<HistoryId> {
+        self.lineages.get(&group).copied()
+    }
+
+    /// Binds the client to a group's lineage, unless it's already bound to one.
+    pub(super) fn pin(&mut self, group: GroupId, lineage: Option<HistoryId>) {
+        if let Some(lineage) = lineage {
+            self.lineages.entry(group).or_insert(lineage);
+        }
+    }
+
+    /// Whether a reply comes from a different log than the group's earlier replies. A replica that
+    /// is still catching up shows no lineage, and neither does a log that has yet to get one.
+    pub(super) fn is_other_lineage(&self, group: GroupId, shown: Option<HistoryId>) -> bool {
+        self.lineage(group).zip(shown).is_some_and(|(known, shown)| known != shown)
     }
 }
 
@@ -149,9 +181,9 @@ mod tests {
 
     fn node(disk: u128, lineage: Option<u128>, others: &[u128]) -> Evidence {
         let marks = [&[disk], others].concat();
-        let affiliation = Affiliation { groups: Groups::One { lineage }, marks };
+        let affiliation = Affiliation { only_group: Some(OnlyGroup { lineage }), marks };
         let welcome = Welcome { incarnation: disk, ..Welcome::default() };
-        Evidence::new(&welcome, &postcard::to_allocvec(&affiliation).unwrap())
+        Evidence::new(&welcome, &affiliation.encode())
     }
 
     fn node_of_version_0_3(disk: u128, named: &[u128]) -> Evidence {
@@ -198,6 +230,31 @@ mod tests {
         known.check_welcome(&wiped).unwrap();
         let second = Some(HistoryId::new(71));
         assert_eq!(known.check_reply(&wiped, second), Err(Stranger::OtherLineage));
+    }
+
+    #[test]
+    fn each_group_of_a_host_keeps_the_first_lineage_that_it_shows() {
+        let (mut known, [one, two]) = (KnownCluster::default(), [1, 2].map(GroupId::new));
+        let [first, second] = [70, 71].map(|id| Some(HistoryId::new(id)));
+        for lineage in [None, first, None, second] {
+            known.pin(one, lineage);
+        }
+        let others = [None, first, second].map(|lineage| known.is_other_lineage(one, lineage));
+        assert_eq!(others, [false, false, true]);
+        assert!(!known.is_other_lineage(two, second));
+    }
+
+    #[test]
+    fn the_affiliation_starts_with_the_bytes_of_version_0_4() {
+        let groups =
+            [None, Some(OnlyGroup { lineage: None }), Some(OnlyGroup { lineage: Some(7) })];
+        let released: [&[u8]; 3] = [&[0, 1, 9], &[1, 0, 1, 9], &[1, 1, 7, 1, 9]];
+        for (only_group, released) in groups.into_iter().zip(released) {
+            let current = Affiliation { only_group, marks: vec![9] }.encode();
+            assert_eq!(current, [released, &[CHECKS_LINEAGE]].concat());
+            let [old, new] = [released, &current].map(|it| Evidence::new(&Welcome::default(), it));
+            assert_eq!((old.marks, old.checks_lineage, new.checks_lineage), (vec![9], false, true));
+        }
     }
 
     #[test]

@@ -242,10 +242,6 @@ impl Node {
             Self::Host(_, kinds) if kinds.is_empty() => {
                 "the listener has no types to serve; call `with_state` or `with_database`"
             }
-            _ if self.config().allows_downgrade() => {
-                "cannot serve clients: this feature requires version 0.3 of the library, but this \
-                 node is configured to allow a downgrade to an older version"
-            }
             Self::Single(_) | Self::Host(..) => {
                 return way_to_peers(&listener.protection, &self.transport().protection()?);
             }

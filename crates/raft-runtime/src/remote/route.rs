@@ -17,11 +17,15 @@ const STAY: Duration = Duration::from_secs(1);
 /// A caller that gives up after this time, in which its group got no answer, blames the node.
 const PATIENCE: Duration = Duration::from_millis(250);
 
+/// The reason for [`Failure::OtherHistory`].
+pub(super) const OTHER_LINEAGE: &str = "the group was restored or recovered (its log has a \
+    different lineage) and may have lost writes; discard cached data and connect a new `Client`";
+
 /// An error names at most this many nodes.
 const REASONS_MAX: usize = 5;
 
 pub(super) struct Route {
-    cluster: Arc<Cluster>,
+    pub(super) cluster: Arc<Cluster>,
     /// The node, and when it was chosen because another had failed.
     at: Mutex<(Arc<Node>, Option<Instant>)>,
     answers: AtomicU64,
@@ -126,7 +130,18 @@ impl<'a> Attempts<'a> {
         self.failures.iter().any(|(_, seen)| seen == failure)
     }
 
-    /// Moves on after a failure. At the deadline it returns the failure that says most.
+    /// Whether the group runs with another lineage, and no node offers the one that the client
+    /// knows. A single node proves nothing, because it may have missed a restore.
+    fn is_replaced(&self) -> bool {
+        let is_elsewhere =
+            |it: &Failure| matches!(it, Failure::Elsewhere(_) | Failure::OtherHistory);
+        self.has_seen(&Failure::OtherHistory)
+            && self.failures.iter().all(|(_, failure)| is_elsewhere(failure))
+            && self.has_tried_all()
+    }
+
+    /// Moves on after a failure. At the deadline, or when it's clear that the group was restored,
+    /// it returns the failure that says most.
     pub(super) async fn failed(&mut self, failure: Failure) -> Result<(), Failure> {
         let is_overloaded = failure == Failure::Overloaded;
         let node = self.node.take();
@@ -149,10 +164,16 @@ impl<'a> Attempts<'a> {
         if let Some(node) = node.filter(|_| nodes == 1 && !is_overloaded) {
             self.route.leave(&node);
         }
-        if Instant::now() < self.deadline { Ok(()) } else { Err(self.summary()) }
+        if Instant::now() < self.deadline && !self.is_replaced() {
+            return Ok(());
+        }
+        Err(self.summary())
     }
 
     fn summary(&self) -> Failure {
+        if self.has_seen(&Failure::OtherHistory) {
+            return Failure::Elsewhere(OTHER_LINEAGE.to_owned());
+        }
         let mut failures: Vec<_> = self.failures.iter().collect();
         failures.sort_by_key(|&(node, _)| &node.address);
         let mut reasons = Vec::new();

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout};
 use crate::feed::Position;
 use crate::handle::raft::{Consistency, Raft};
 use crate::lock::Mutex;
-use crate::remote::announce::{affiliation, applied_lineage};
+use crate::remote::announce::{affiliation, committed_lineage};
 use crate::remote::listener::{Allows, Caller, Node};
 use crate::remote::service::{At, Service};
 use crate::remote::threads::run_application_code;
@@ -107,8 +107,7 @@ impl Connection {
         let mut welcome = self.server.welcome.subscribe();
         loop {
             let reply = Reply::Welcome(welcome.borrow_and_update().clone());
-            let appended = postcard::to_allocvec(&affiliation(&self.server.node));
-            wire::send(&self.sender, HELLO, &reply, &appended.expect("it has plain types"));
+            wire::send(&self.sender, HELLO, &reply, &affiliation(&self.server.node).encode());
             welcome.changed().await.map_err(io::Error::other)?;
         }
     }
@@ -176,7 +175,8 @@ impl Connection {
                 let raft = replica.as_deref().map(Service::handle);
                 let leader = raft.and_then(Raft::leader).map_or(0, NodeId::get);
                 // Every reply names its lineage, so that the client can reject another group's.
-                position.0.history = position.0.history.or_else(|| raft.and_then(applied_lineage));
+                position.0.history =
+                    position.0.history.or_else(|| raft.and_then(committed_lineage));
                 self.reply(number, &Reply::Done { leader, position }, &value).await;
             }
             Err(failure) => self.reply(number, &Reply::Failed(failure.shortened()), &[]).await,
@@ -197,7 +197,13 @@ impl Connection {
         // A node keeps its own time limits, unless its thread hangs.
         let (limit, hung) = (2 * raft.operation_timeout, |_| Failure::Unanswered);
         match ask {
-            Ask::Propose { session, serial, answered } => {
+            Ask::ProposeIn { lineage, .. }
+                if committed_lineage(&raft).is_some_and(|own| own.get() != lineage) =>
+            {
+                Err(Failure::OtherHistory)
+            }
+            Ask::Propose { session, serial, answered }
+            | Ask::ProposeIn { session, serial, answered, .. } => {
                 let tag = SessionTag { client: self.session(session), serial, answered };
                 timeout(limit, propose(&*service, &raft, tag, value)).await.map_err(hung)?
             }
@@ -261,7 +267,11 @@ impl Connection {
             Ask::Query(freshness) => {
                 matches!(freshness.into(), Consistency::Linearizable | Consistency::Lease)
             }
-            Ask::Open(_) | Ask::Propose { .. } | Ask::QueryAtPosition | Ask::State => true,
+            Ask::Open(_)
+            | Ask::Propose { .. }
+            | Ask::ProposeIn { .. }
+            | Ask::QueryAtPosition
+            | Ask::State => true,
             Ask::Hello | Ask::Types(_) | Ask::Changes(_) => false,
         };
         // The client does better to try another node than to wait here.
@@ -282,6 +292,7 @@ impl Connection {
 
 /// Proposes the start of a session exactly once: a late copy could open it again after its end.
 async fn open(raft: &Raft, client: Index) -> Result<(Position, Bytes), Failure> {
+    raft.must_serve_writes()?;
     let deadline = raft.deadline();
     if !raft.may_name_sessions(deadline).await {
         let reason = "not all members are known to run version 0.3 of the library";

@@ -52,6 +52,13 @@ pub(super) enum Ask {
     QueryAtPosition,
     State,
     Changes(#[serde(with = "position")] Position),
+    /// Like `Propose`, but the node refuses the command if the group has another lineage.
+    ProposeIn {
+        lineage: u128,
+        session: SessionKey,
+        serial: u64,
+        answered: u64,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +118,7 @@ pub(super) enum Failure {
     LeaseDisabled,
     Database(String),
     Compacted,
+    /// The position or the lineage that the client knows belongs to another log.
     OtherHistory,
 }
 
@@ -119,7 +127,7 @@ impl Ask {
     pub(super) const fn action(self) -> Action {
         match self {
             Self::Types(action) => action,
-            Self::Open(_) | Self::Propose { .. } => Action::Propose,
+            Self::Open(_) | Self::Propose { .. } | Self::ProposeIn { .. } => Action::Propose,
             Self::Hello | Self::Query(_) | Self::QueryAtPosition => Action::Query,
             Self::State | Self::Changes(_) => Action::Follow,
         }
@@ -146,6 +154,7 @@ impl Failure {
                 | Self::Overloaded
                 | Self::Unanswered
                 | Self::Database(_)
+                | Self::OtherHistory
         )
     }
 
@@ -210,7 +219,9 @@ impl From<WriteError> for Failure {
             }
             WriteError::Stopped { accepted: false } => ReadError::Stopped.into(),
             WriteError::Refused { reason } => Self::Refused(reason),
-            WriteError::Unreachable { reason } => Self::Elsewhere(reason),
+            WriteError::Unreachable { reason } | WriteError::NotServing { reason } => {
+                Self::Elsewhere(reason)
+            }
             WriteError::Dropped
             | WriteError::TimedOut { .. }
             | WriteError::NotAdmitted { .. }
