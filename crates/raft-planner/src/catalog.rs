@@ -98,6 +98,11 @@ impl Catalog {
         self.groups.contains_key(&group) || self.sources.contains_key(&group)
     }
 
+    /// Returns whether the catalog knows of any group, including one that has been deleted.
+    pub fn has_groups(&self) -> bool {
+        !self.groups.is_empty()
+    }
+
     /// Returns every group that the catalog knows of. A group may appear twice.
     pub(crate) fn groups(&self) -> impl Iterator<Item = GroupId> {
         self.groups.keys().chain(self.sources.keys()).copied()

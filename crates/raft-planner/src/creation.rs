@@ -8,6 +8,15 @@
 //! For example, a caller creates group 7 on n1, n2, and n3, and crashes after recording the fact. A
 //! retry with the same members finds its own checksum, and is [`Creation::Repeated`]. A call that
 //! names n4, n5, and n6 finds a different checksum, so for that call the ID is [`Creation::Taken`].
+//!
+//! A missing fact proves nothing, though, and a node with an empty disk has no facts at all.
+//! Suppose that group 7 was created on n1 alone and then added n2 and n3. If n1 loses its disk and
+//! repeats the call, it lists only itself. But n2 and n3 keep dialing n1, so an empty node first
+//! waits for its callers and asks them ([`CallerWait`]). Their catalogs tell it which other nodes
+//! have to respond ([`Witnesses`]).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use raft_core::{Checksum, GroupId, NodeId};
 
@@ -53,5 +62,81 @@ impl Creation {
         } else {
             Self::Free
         }
+    }
+}
+
+/// What the node that creates a group has on its own disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnDisk {
+    /// The node has no replica, and has heard of no group from the nodes that responded.
+    Empty,
+    /// An earlier call wrote this group here, and the application has yet to start the replica.
+    HasUnstartedReplica,
+    /// The node has other data.
+    HasData,
+}
+
+/// The nodes that must say that an ID isn't in use before a group gets it, from fewest to most.
+/// A creation also needs a [majority of the cluster](crate::Survey::check_majority).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Witnesses {
+    /// A majority of the initial members.
+    MostMembers,
+    /// All initial members.
+    AllMembers,
+    /// All initial members, and all other nodes in the catalog.
+    AllNodes,
+}
+
+impl Witnesses {
+    /// Returns the witnesses that one group needs, if the application has asked for these.
+    #[must_use]
+    pub fn needed_for(self, creation: Creation, disk: OwnDisk) -> Self {
+        // The earlier call may have succeeded long ago. The group may have moved anywhere since,
+        // and all of its initial members may have lost their disks. But if it has yet to start
+        // here, it's still being created, and it may need this replica to elect a leader.
+        if creation == Creation::Repeated && disk != OwnDisk::HasUnstartedReplica {
+            return Self::AllNodes;
+        }
+        match disk {
+            // If a majority has lost its disks, only a silent member has the group's data.
+            OwnDisk::Empty | OwnDisk::HasUnstartedReplica => self.max(Self::AllMembers),
+            OwnDisk::HasData => self,
+        }
+    }
+
+    /// Returns the `silent` nodes that the creation waits for, which are none if it may continue.
+    pub fn awaited(
+        self,
+        members: &BTreeSet<NodeId>,
+        silent: &BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
+        let silent_members = members & silent;
+        match self {
+            Self::MostMembers if 2 * silent_members.len() < members.len() => BTreeSet::new(),
+            Self::MostMembers | Self::AllMembers => silent_members,
+            Self::AllNodes => silent.clone(),
+        }
+    }
+}
+
+/// Why a node with an empty disk can't say yet that an ID isn't in use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CallerWait {
+    /// These nodes have called, and the node doesn't have their catalogs.
+    Catalogs(BTreeSet<NodeId>),
+    /// The nodes that have groups with this one have this much time left to call.
+    Calls(Duration),
+}
+
+impl CallerWait {
+    /// Returns what an empty node waits for, if anything. `unasked` are the callers whose catalogs
+    /// it doesn't have, and `delay` is its bootstrap delay.
+    pub fn of(unasked: BTreeSet<NodeId>, uptime: Duration, delay: Duration) -> Option<Self> {
+        if !unasked.is_empty() {
+            return Some(Self::Catalogs(unasked));
+        }
+        let left = delay.saturating_sub(uptime);
+        (!left.is_zero()).then_some(Self::Calls(left))
     }
 }

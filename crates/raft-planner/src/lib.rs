@@ -73,7 +73,7 @@
 //! | `restore` | What does a backup replace, and which splits must it be checked against? |
 //! | `beginning` | What does a node record and write when it starts a new lineage? |
 //! | `deletion` | Which lineages does a deletion end, and which replicas may then be discarded? |
-//! | `creation` | Is a group ID free? |
+//! | `creation` | Is a group ID free, and which nodes have to confirm that? |
 //! | `majority` | May the nodes that responded speak for the whole cluster? |
 //! | `split` | How far has a split come, and is it still possible? |
 //! | `step` | What can a node be told to do, and what does it check first? |
@@ -97,7 +97,7 @@ mod survey;
 
 pub use self::beginning::{Beginning, SplitCheck, Survivor};
 pub use self::catalog::{Catalog, Extent, Fact, GroupFact, Replacement, SplitFact, Standing};
-pub use self::creation::Creation;
+pub use self::creation::{CallerWait, Creation, OwnDisk, Witnesses};
 pub use self::deletion::last_member_leaves;
 pub use self::driver::{
     AddressedStep, BackupCheck, BackupOutcome, Driver, Failure, Goal, Next, Options, Round,

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod clients;
+mod creation;
 mod databases;
 mod isolation;
 mod machines;
@@ -112,6 +113,10 @@ impl Cluster {
     }
 
     fn builder(&self, id: u64) -> Builder {
+        self.builder_with(id, |config| config)
+    }
+
+    fn builder_with(&self, id: u64, adjust: impl FnOnce(RaftConfig) -> RaftConfig) -> Builder {
         let mut config = RaftConfig::join(id)
             .with_heartbeat_interval(Duration::from_millis(20))
             .with_election_timeout(Duration::from_millis(150), Duration::from_millis(300));
@@ -119,7 +124,7 @@ impl Cluster {
         config.snapshots.pinned_bytes_max = SEGMENTS_MAX * SEGMENT_BYTES;
         let options = FileOptions::default().with_segment_bytes(SEGMENT_BYTES);
         let storage = FileStorage::open_with_options(self.path(id), options).unwrap();
-        GroupHost::builder(config).storage(storage).transport(self.network.join())
+        GroupHost::builder(adjust(config)).storage(storage).transport(self.network.join())
     }
 
     async fn start(&mut self, id: u64) {

@@ -2,13 +2,13 @@
 //! such as a lost peer or a full disk, to all groups.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use raft_core::{Body, GroupId, Member, NodeId, Time};
-use raft_net::{InboundHandler, Transport, TransportEvent};
+use raft_net::{InboundHandler, RefusalCode, Transport, TransportEvent};
 use raft_storage::NewGroup;
 use tokio::sync::{mpsc, watch};
 
@@ -45,6 +45,8 @@ pub(crate) struct Registry {
     pub(crate) wanted: OnceLock<mpsc::UnboundedSender<GroupId>>,
     /// Gets the groups that are split off, each with the old group.
     pub(crate) new_groups: OnceLock<mpsc::UnboundedSender<(GroupId, NewGroup)>>,
+    /// The nodes that have been in touch with this one, which only a host tracks.
+    pub(crate) callers: Mutex<Callers>,
     /// When each warning that concerns the whole node was logged last.
     warned_at: Mutex<BTreeMap<Warning, Time>>,
     /// The first error of the disk or of a thread that all groups share.
@@ -69,12 +71,41 @@ impl Entry {
     }
 }
 
+/// The nodes that may know of groups that this node doesn't.
+#[derive(Debug, Default)]
+pub(crate) struct Callers {
+    connected: BTreeSet<NodeId>,
+    /// The nodes that have shown that they have a group. They count even after they disconnect.
+    with_groups: BTreeSet<NodeId>,
+}
+
+impl Callers {
+    pub(crate) fn all(&self) -> BTreeSet<NodeId> {
+        &self.connected | &self.with_groups
+    }
+
+    fn note(&mut self, event: &TransportEvent) {
+        match event {
+            TransportEvent::PeerUp(peer) => self.connected.insert(peer.node),
+            TransportEvent::PeerDown(node) => self.connected.remove(node),
+            TransportEvent::Message { envelope, .. } => {
+                self.with_groups.insert(envelope.message.from.node)
+            }
+            // A leader refuses this disk if its group has recorded an earlier one.
+            TransportEvent::Refused { node, refusal } => {
+                refusal.code == RefusalCode::Incarnation && self.with_groups.insert(*node)
+            }
+        };
+    }
+}
+
 /// A warning that all groups of a host would log at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Warning {
     Behind,
     LateHeartbeats,
     Refused(NodeId),
+    SilentCallers,
 }
 
 /// A host logs each [`Warning`] once in this time.
@@ -241,6 +272,7 @@ impl InboundHandler for Registry {
                 }
                 if self.is_host {
                     log_connection(&arrival);
+                    self.callers.lock().note(&arrival);
                 }
                 for group in all.values() {
                     group.inputs.push(Input::Arrived(Box::new(copy(&arrival))));
@@ -249,9 +281,13 @@ impl InboundHandler for Registry {
             };
             // Messages of one group that arrived together wake it once.
             let id = envelope.group;
+            let receiver = all.get(&id);
+            if self.is_host && receiver.is_none() {
+                self.callers.lock().note(&arrival);
+            }
             let rest = std::iter::from_fn(|| arrivals.next_if(|next| is_for(next, id)));
             let own = std::iter::once(arrival).chain(rest);
-            match all.get(&id) {
+            match receiver {
                 // Messages would fill the inbox of all groups while one of them takes long to
                 // start.
                 Some(group) if self.is_host && group.is_starting() => {

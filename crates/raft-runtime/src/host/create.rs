@@ -16,9 +16,11 @@
 //!    nodes. It then checks the catalog again, in case a concurrent call chose other members.
 //! 4. Node 1 asks the three members to write and start group 8.
 //!
-//! This file is the caller's side. `create/serve.rs` is the side of the nodes that are asked, and
-//! `create/manual.rs` has the deprecated calls that write a group on one node without asking.
+//! This file is the caller's side, and `create/serve.rs` is the side of the nodes that are asked.
+//! `create/callers.rs` delays the response of a node with an empty disk. `create/manual.rs` has the
+//! deprecated calls that write a group on one node without asking.
 
+mod callers;
 mod manual;
 mod serve;
 
@@ -26,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft_core::{GroupId, NodeId, Persist};
-use raft_planner::{Creation, Fact, GroupFact};
+use raft_planner::{Creation, Fact, GroupFact, OwnDisk, Witnesses};
 use raft_storage::Storage;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -45,10 +47,7 @@ const WRITTEN_GROUPS_MAX: usize = 256;
 
 /// The number of retries before the first warning about unreachable members. The interval between
 /// warnings then doubles.
-const RETRIES_BEFORE_WARNING: u64 = 8;
-
-/// While a probe waits for unreachable members, one in this many retries goes to all members.
-const RETRIES_PER_FULL_PROBE: u64 = 8;
+const RETRIES_BEFORE_WARNING: u64 = 4;
 
 impl GroupHost {
     /// Creates groups with the given members and starts them on every member.
@@ -62,14 +61,12 @@ impl GroupHost {
     /// intervals later. Requests wait for that election. On a node that was started with
     /// [`Builder::start_host`](crate::Builder::start_host), you start the new replicas yourself.
     ///
-    /// You can safely retry the call. It skips any group that a node knows to exist or to have been
-    /// deleted, even if that group has different members. This also keeps a node that has lost its
-    /// disk from creating one of its groups a second time.
-    ///
-    /// That protection fails if all initial members of a group have lost their disks. Don't call
-    /// this method for such a group, because it would be created again, empty. Nodes that don't
-    /// know of any group yet can also create the same ID twice, which later operations report as a
-    /// [conflict](crate::Operation#conflicts).
+    /// You can safely retry the call, or make it at every startup. It skips any group that a node
+    /// knows to exist or to have been deleted, even if that group has different members. A node
+    /// with an empty disk first waits for its [bootstrap
+    /// delay](crate::RaftConfig::with_bootstrap_delay), and also asks the nodes that connect to it
+    /// in that time. If an ID has been used before but no node that responds has the group, the
+    /// call waits for all nodes.
     ///
     /// # Errors
     ///
@@ -82,7 +79,7 @@ impl GroupHost {
         members: impl IntoIterator<Item = (u64, A)>,
     ) -> Result<(), OperationError> {
         let groups = groups.into_iter().collect();
-        Creator::new(self, checked_members(members)?, Awaited::All).create(groups).await
+        Creator::new(self, checked_members(members)?, Witnesses::AllMembers).create(groups).await
     }
 
     /// Creates groups like [`create_groups`](Self::create_groups), but works while some nodes are
@@ -91,8 +88,8 @@ impl GroupHost {
     /// The call needs only a majority of `members`, in addition to a majority of the cluster. The
     /// remaining members get the groups when they come back.
     ///
-    /// Don't call this method for an existing group if all of its initial members that are running
-    /// have lost their disks. The group would be created again, empty.
+    /// If this node and the ones that respond all have empty disks, the call still waits for all of
+    /// `members`, because a missing member may already have the groups.
     ///
     /// # Errors
     ///
@@ -103,15 +100,8 @@ impl GroupHost {
         members: impl IntoIterator<Item = (u64, A)>,
     ) -> Result<(), OperationError> {
         let groups = groups.into_iter().collect();
-        Creator::new(self, checked_members(members)?, Awaited::Majority).create(groups).await
+        Creator::new(self, checked_members(members)?, Witnesses::MostMembers).create(groups).await
     }
-}
-
-/// How many members must respond before a creation continues.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Awaited {
-    All,
-    Majority,
 }
 
 /// What a node is asked to do. Either way, it responds with the IDs that are in use there.
@@ -133,20 +123,21 @@ struct Creator<'a> {
     members: BTreeMap<NodeId, Bytes>,
     /// Identifies `members` in the catalog, so that a retry recognizes its own reservation.
     members_checksum: u32,
-    awaited: Awaited,
+    /// The nodes that the application wants to wait for. A probe may need more.
+    witnesses: Witnesses,
     /// Keeps the members reachable, although they may not share a group with this node yet.
     nodes: Introductions,
 }
 
 impl<'a> Creator<'a> {
-    fn new(host: &'a GroupHost, members: BTreeMap<NodeId, Bytes>, awaited: Awaited) -> Self {
+    fn new(host: &'a GroupHost, members: BTreeMap<NodeId, Bytes>, witnesses: Witnesses) -> Self {
         assert!(!members.is_empty(), "`checked_members` rejects an empty list");
         let mut nodes = Introductions::new(host);
         for (node, address) in &members {
             nodes.add(*node, address);
         }
         let members_checksum = Creation::founders(members.keys().copied());
-        Self { host, members, members_checksum, awaited, nodes }
+        Self { host, members, members_checksum, witnesses, nodes }
     }
 
     /// Creates the groups whose IDs are free. IDs that belong to other members don't keep the rest
@@ -166,62 +157,67 @@ impl<'a> Creator<'a> {
     async fn skip_existing(&mut self, groups: &mut Vec<GroupId>) -> Result<(), OperationError> {
         // This node comes first, so that repeating the call at startup needs no other node.
         self.ask_once(Phase::Probe, groups, &BTreeSet::from([self.host.id()])).await?;
-        if groups.is_empty() {
-            return Ok(());
-        }
-
-        self.ask_cluster(groups).await?;
-        let silent = self.ask_members(Phase::Probe, groups, self.awaited, BTreeSet::new()).await?;
-        if !silent.is_empty() {
-            // A majority isn't enough for a group that an earlier call has already tried to create.
-            // The members that responded may have lost their disks since then, which would leave
-            // the group's only data on a silent member.
-            let mut retried = self.extract(groups, Creation::Repeated);
-            self.ask_members(Phase::Probe, &mut retried, Awaited::All, silent).await?;
-            groups.extend(retried);
+        let mut retries = 0;
+        while !groups.is_empty() {
+            let was_empty = self.host.is_empty();
+            let mut responses = self.probe_cluster(groups).await?;
+            if was_empty {
+                // Members with empty disks hear from their callers during a probe, so their
+                // catalogs may have grown since the exchange.
+                for (node, has_responded) in self.probe_cluster(groups).await? {
+                    *responses.entry(node).or_insert(has_responded) &= has_responded;
+                }
+            }
+            let awaited = self.awaited(groups, responses).await;
+            if awaited.is_empty() {
+                break;
+            }
+            self.pause(retries, &awaited).await?;
+            retries += 1;
         }
         Ok(())
     }
 
     /// Exchanges catalogs with all nodes and probes them, because a group may have moved away from
     /// its initial members. Removes the IDs that are in use or whose groups have been deleted.
-    ///
-    /// While any ID is left, this waits for a majority of the cluster. Two majorities overlap, so
-    /// the call learns of the IDs that other calls have reserved.
-    async fn ask_cluster(&mut self, groups: &mut Vec<GroupId>) -> Result<(), OperationError> {
-        let mut retries: u64 = 0;
-        loop {
-            let mut others = self.nodes.exchange(&[]).await;
-            let responders: BTreeSet<NodeId> = others
-                .iter()
-                .filter(|(_, has_responded)| **has_responded)
-                .map(|(node, _)| *node)
-                .collect();
-            self.ask_once(Phase::Probe, groups, &responders).await?;
-            groups.retain(|id| self.look_up(*id) != Creation::Ended);
-            if groups.is_empty() {
-                return Ok(());
-            }
+    /// Returns all nodes, including this one, each with whether it responded to both requests.
+    async fn probe_cluster(
+        &mut self,
+        groups: &mut Vec<GroupId>,
+    ) -> Result<BTreeMap<NodeId, bool>, OperationError> {
+        let mut responses = self.nodes.exchange(&[]).await;
+        responses.insert(self.host.id(), true);
+        let reached = responses.keys().copied().filter(|node| responses[node]).collect();
+        let silent = self.ask_once(Phase::Probe, groups, &reached).await?;
+        responses.extend(silent.into_iter().map(|node| (node, false)));
+        groups.retain(|id| self.look_up(*id) != Creation::Ended);
+        Ok(responses)
+    }
 
-            if self.awaited == Awaited::All {
-                // The call is going to wait for every member, so they all count as responding.
-                for (node, has_responded) in &mut others {
-                    *has_responded |= self.members.contains_key(node);
-                }
-            }
-            let Err(node) = self.nodes.check_majority(&others).await else { return Ok(()) };
-            retries += 1;
-            if retries >= RETRIES_BEFORE_WARNING && retries.is_power_of_two() {
-                tracing::warn!(
-                    %node,
-                    "waiting for a majority of the nodes before creating groups; start the \
-                     unreachable nodes, or drain them if they are gone"
-                );
-            }
-            // A failed check includes a survey of all groups, which must not run too often.
-            self.host.check_running()?;
-            sleep(self.host.inner.settings.config.election_timeout_max).await;
+    /// Returns the nodes that have to respond before `groups` may be created.
+    async fn awaited(
+        &self,
+        groups: &[GroupId],
+        mut responses: BTreeMap<NodeId, bool>,
+    ) -> BTreeSet<NodeId> {
+        let disk = if self.host.is_empty() { OwnDisk::Empty } else { OwnDisk::HasData };
+        let needs = groups.iter().map(|&id| {
+            let is_unstarted = self.host.is_not_started(id);
+            let disk = if is_unstarted { OwnDisk::HasUnstartedReplica } else { disk };
+            self.witnesses.needed_for(self.look_up(id), disk)
+        });
+        let Some(witnesses) = needs.max() else { return BTreeSet::new() };
+        let silent = responses.keys().copied().filter(|node| !responses[node]).collect();
+        let mut awaited = witnesses.awaited(&self.members.keys().copied().collect(), &silent);
+        // This node is silent while it waits for its callers, whether or not it's a member.
+        if responses.remove(&self.host.id()) == Some(false) {
+            awaited.insert(self.host.id());
         }
+        if awaited.is_empty() {
+            // Two majorities overlap, so the call learns of the IDs that other calls have reserved.
+            awaited.extend(self.nodes.check_majority(&responses).await.err());
+        }
+        awaited
     }
 
     /// Records in the catalog that `groups` belong to our members. Removes the IDs that the catalog
@@ -247,46 +243,30 @@ impl<'a> Creator<'a> {
     async fn write_on_members(&self, groups: &[GroupId]) -> Result<(), OperationError> {
         let mut silent = BTreeSet::new();
         for chunk in groups.chunks(WRITTEN_GROUPS_MAX) {
-            silent =
-                self.ask_members(Phase::Write, &mut chunk.to_vec(), self.awaited, silent).await?;
+            silent = self.write_chunk(chunk.to_vec(), silent).await?;
         }
         Ok(())
     }
 
-    /// Asks the members until enough of them have responded or no groups are left. Returns the
-    /// members that haven't responded.
+    /// Asks the members to write the groups, until enough of them have responded or no groups are
+    /// left. Returns the members that haven't responded.
     ///
     /// Members that `were_silent` in an earlier step are asked only if the others aren't enough.
     /// That way, a member that is down doesn't cost a timeout in every step.
-    async fn ask_members(
+    async fn write_chunk(
         &self,
-        phase: Phase,
-        groups: &mut Vec<GroupId>,
-        awaited: Awaited,
+        mut groups: Vec<GroupId>,
         were_silent: BTreeSet<NodeId>,
     ) -> Result<BTreeSet<NodeId>, OperationError> {
         let members: BTreeSet<NodeId> = self.members.keys().copied().collect();
-        assert!(were_silent.is_subset(&members), "only members count toward a majority");
-        let silent_max = match awaited {
-            Awaited::All => 0,
-            Awaited::Majority => (members.len() - 1) / 2,
-        };
-
-        let mut silent = self.ask_once(phase, groups, &(&members - &were_silent)).await?;
+        let mut silent =
+            self.ask_once(Phase::Write, &mut groups, &(&members - &were_silent)).await?;
         silent.extend(were_silent);
-        let mut retries: u64 = 0;
-        while silent.len() > silent_max && !groups.is_empty() {
-            if retries >= RETRIES_BEFORE_WARNING && retries.is_power_of_two() {
-                tracing::warn!(?silent, "waiting for unreachable members before creating groups");
-            }
-            self.pause().await?;
+        let mut retries = 0;
+        while !groups.is_empty() && !self.witnesses.awaited(&members, &silent).is_empty() {
+            self.pause(retries, &silent).await?;
             retries += 1;
-            // Another call may create the groups in the meantime, and then we can stop waiting.
-            // Only the members that are reachable can tell us that.
-            let asks_all = phase == Phase::Probe && retries.is_multiple_of(RETRIES_PER_FULL_PROBE);
-            let asked = if asks_all { &members } else { &silent };
-            let still_silent = self.ask_once(phase, groups, asked).await?;
-            silent.retain(|node| still_silent.contains(node));
+            silent = self.ask_once(Phase::Write, &mut groups, &silent).await?;
         }
         Ok(silent)
     }
@@ -349,10 +329,21 @@ impl<'a> Creator<'a> {
         Creation::of(&self.host.catalog(), id, self.members_checksum)
     }
 
-    /// Waits before a retry. Fails if the node has stopped, which ends every retry loop.
-    async fn pause(&self) -> Result<(), OperationError> {
+    /// Waits before a retry, and now and then says whom the call is waiting for. Fails if the node
+    /// has stopped, which ends every retry loop.
+    async fn pause(&self, retries: u64, awaited: &BTreeSet<NodeId>) -> Result<(), OperationError> {
         self.host.check_running()?;
-        sleep(self.host.inner.settings.config.heartbeat_interval).await;
+        if retries >= RETRIES_BEFORE_WARNING && retries.is_power_of_two() {
+            tracing::warn!(
+                ?awaited,
+                "waiting for nodes before creating groups, because they may already have them; \
+                 start these nodes, or drain them and list only running members"
+            );
+        }
+        // A retry may include a survey of all groups, which must not run too often.
+        let config = &self.host.inner.settings.config;
+        let pause = config.heartbeat_interval.saturating_mul(1 << retries.min(16));
+        sleep(pause.min(config.election_timeout_max)).await;
         Ok(())
     }
 }

@@ -12,7 +12,7 @@
 //! stays that way until the application restarts or deletes it. A replica enters one table before
 //! it leaves the other, so the node never mistakes it for a group that it doesn't have.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -23,6 +23,7 @@ use raft_storage::Storage;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::driver::executor::Executor;
 use crate::driver::registry::Registry;
@@ -166,9 +167,8 @@ use crate::shared::admission::Admission;
 /// caught up. The log therefore stays near the limit plus three times the size of the copied
 /// entries.
 ///
-/// The node doesn't copy a group's entries if they are corrupted, if they exceed 2 GiB, or if you
-/// set [`RaftConfig::allowing_downgrade_without_history`]. In those cases, the old segments stay on
-/// disk.
+/// The node doesn't copy a group's entries if they are corrupted or exceed 2 GiB. In those cases,
+/// the old segments stay on disk.
 ///
 /// To make sure that it never votes twice in a term, a node remembers its term and vote for every
 /// group that it has left. This takes about 50 bytes per group in each log segment.
@@ -206,6 +206,13 @@ pub(super) struct Inner {
     pub(super) resources: Resources,
     /// The settings that every replica starts from.
     pub(super) settings: GroupSettings,
+    /// When the node began to accept connections.
+    pub(super) started_at: Instant,
+    /// The time that the nodes that have groups with this one get to call it.
+    pub(super) bootstrap_delay: Duration,
+    /// The replicas that a creation, split, restore, or recovery has written, until they start.
+    /// The other nodes were asked before each of those, so these replicas wait for no callers.
+    pub(super) just_written: Mutex<BTreeSet<GroupId>>,
     /// Runs the replicas' main loops and the node's background tasks.
     pub(super) runtime: Handle,
     /// Set if the node starts its replicas automatically (see `managed.rs`).
@@ -297,10 +304,12 @@ impl Builder {
         let mut storage = self.storage.take().ok_or(StartError::Missing("storage"))?;
         let (opened, transport) = self.open(&mut *storage)?;
         let stored = storage.groups();
+        let bootstrap_delay =
+            self.settings.config.bootstrap_delay.unwrap_or_else(|| transport.reconnect_time());
         let registry = Arc::new(Registry::of_host());
         let (resources, executor) =
             Resources::start(opened, storage, transport, registry, self.inbox, &self.settings)?;
-        GroupHost::launch(resources, executor, self.settings, stored)
+        GroupHost::launch(resources, executor, self.settings, bootstrap_delay, stored)
     }
 }
 
@@ -386,6 +395,7 @@ impl GroupHost {
         resources: Resources,
         executor: Executor,
         settings: GroupSettings,
+        bootstrap_delay: Duration,
         stored: Vec<GroupId>,
     ) -> Result<Self, StartError> {
         let (stop, mut stop_requested) = watch::channel(false);
@@ -393,6 +403,9 @@ impl GroupHost {
         let inner = Arc::new(Inner {
             resources,
             settings,
+            started_at: Instant::now(),
+            bootstrap_delay,
+            just_written: Mutex::default(),
             runtime: executor.handle().clone(),
             program: OnceLock::new(),
             idle: Mutex::new(stored.into_iter().map(|id| (id, Idle::NotStarted)).collect()),

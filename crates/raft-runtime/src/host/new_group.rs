@@ -185,6 +185,7 @@ impl GroupHost {
             .write(&opened.manager)
             .map_err(|error| StartError::Snapshot(error.to_string()))?;
         self.with_storage(move |storage| write(storage, &[(new, persist)]))??;
+        self.inner.just_written.lock().insert(new);
         Ok(Written::Now)
     }
 

@@ -253,6 +253,7 @@ impl GroupHost {
         // replaced.
         self.record(beginning.facts(id, history))?;
         self.with_storage(move |storage: &mut dyn Storage| write(storage, &switch))??;
+        self.inner.just_written.lock().insert(id);
         // If this fails, starting the replica either replaces the database or reports why it can't.
         drop(self.delete_database(id, &old_log, beginning.keeps_copy));
         Ok(())

@@ -137,7 +137,8 @@ impl GroupBuilder {
     /// `queue` comes from [`GroupHost::reserve`]. If the start fails, the caller still holds the
     /// reservation and must release it.
     pub(super) fn start_in(self, queue: GroupQueue) -> Result<Started, StartError> {
-        let settings = self.settings();
+        let is_new = self.host.inner.just_written.lock().remove(&self.id);
+        let mut settings = self.settings(is_new);
         let Self { host, id, applier, database, types, make_typed, refusal, .. } = self;
         if let Some(error) = refusal {
             return Err(error);
@@ -154,6 +155,14 @@ impl GroupBuilder {
         host.await_earlier_writer(id)?;
         let log = host.with_storage(move |storage| read_log(storage, id, types))??;
         let mut recovered = recover(&resources.opened, log, applier, &settings.config)?;
+        if is_new {
+            recovered.node.confirm_new_group();
+        }
+        // An application that didn't set the delay hasn't allowed for it in its timeouts either.
+        let has_default_delay = host.inner.settings.config.bootstrap_delay.is_none();
+        if has_default_delay && recovered.node.is_in_bootstrap_delay() {
+            settings.timeouts_start_at = Instant::now().checked_add(host.inner.bootstrap_delay);
+        }
         let unfinished_splits = recovered.applier.take_new_groups();
 
         // Nothing below can fail, so the replica becomes visible to the rest of the node.
@@ -180,13 +189,16 @@ impl GroupBuilder {
         Ok(Started { raft, typed })
     }
 
-    /// Returns the node's settings, adapted to this group's state machine.
-    fn settings(&self) -> GroupSettings {
+    /// Returns the node's settings, adapted to this group's state machine. `is_new` says whether
+    /// this process has just created the group or given it a new log.
+    fn settings(&self, is_new: bool) -> GroupSettings {
         let mut settings = self.host.inner.settings.clone();
         // Without initial members, starting a replica can never bootstrap a group. The members come
         // from the disk or from a leader.
         let no_members: [(u64, Bytes); 0] = [];
         settings.config = settings.config.with_group(no_members);
+        // Any other replica may be from before its group grew, so later members get time to call.
+        settings.config.bootstrap_delay = (!is_new).then_some(self.host.inner.bootstrap_delay);
         settings.types = self.types;
         settings.check_command = self.check_command;
         settings.application_version = settings.application_version.max(self.application_version);

@@ -32,8 +32,8 @@ use crate::random::random_u64;
 const CLAIM_TIMEOUTS: u32 = 3;
 
 const NO_HISTORY: &str = "the group has not yet recorded its log ID and its members' disk IDs; \
-                          upgrade all members, and remove any settings that allow downgrades or \
-                          let a node vote after its disk is wiped";
+                          start all members, and remove any setting that lets a node vote after \
+                          its disk is wiped";
 
 /// The coordinator's side.
 impl GroupHost {
@@ -152,7 +152,7 @@ impl GroupHost {
         let membership = group.membership().await;
         let agreed = self.claim(cut, membership.members().keys().copied()).await?;
         consent.map_err(|reason| refusal(cut, &reason))?;
-        if membership.history().is_none() || self.inner.settings.config.allows_downgrade() {
+        if membership.history().is_none() {
             return Err(refusal(cut, NO_HISTORY));
         }
         if membership.is_joint() || !membership.has_quorum(|node| agreed.contains(&node)) {

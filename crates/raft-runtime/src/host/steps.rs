@@ -164,6 +164,9 @@ impl GroupHost {
     }
 
     async fn serve_create_unless_claimed(&self, request: Create) -> Bytes {
+        if !self.await_callers().await {
+            return Bytes::new();
+        }
         let claimed = self.inner.splits.lock().claimed(&request.groups);
         let result = match claimed {
             Some(id) => Err(format!("group ID {id} is reserved by a split; use another ID")),

@@ -10,9 +10,11 @@
 //! asked for that or that the writes survive elsewhere. After the storm, all faults end and
 //! `recover` runs. It must finish, and it must report a conflict if two groups own the same key.
 //! Whenever a recovery or a drain succeeds, the run checks that no group is unaccounted for.
+//! Finally, `creations.rs` checks that a repeated call never creates a group a second time.
 
 mod callers;
 mod consensus;
+mod creations;
 mod hosts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,26 +113,31 @@ impl Simulation {
 }
 
 fn run(choices: &Choices) -> Result<(), String> {
-    let disk = |id: u64| Node { disk: Incarnation::new(id.into()), ..Node::default() };
-    let mut world = World {
-        choices: choices.clone(),
-        nodes: (1..=NODES).filter_map(|id| Some((NodeId::new(id)?, disk(id)))).collect(),
-        callers: Vec::new(),
-        backups: Vec::new(),
-        condemned: BTreeSet::new(),
-        deleted: BTreeSet::new(),
-        ended: BTreeMap::new(),
-        survivors: BTreeMap::new(),
-        count: NODES,
-        story: Vec::new(),
-    };
+    let mut world = World::new(choices);
     let (first, members) = (world.draw_node(), world.draw_members());
     world.create(first, GroupId::new(1), &members);
     let result = world.storm().and_then(|()| world.calm_down());
-    result.map_err(|text| format!("{text}, after: {}", world.story.join("; ")))
+    result.map_err(|text| format!("{text}, after: {}", world.story.join("; ")))?;
+    creations::run(choices)
 }
 
 impl World {
+    fn new(choices: &Choices) -> Self {
+        let disk = |id: u64| Node { disk: Incarnation::new(id.into()), ..Node::default() };
+        Self {
+            choices: choices.clone(),
+            nodes: (1..=NODES).filter_map(|id| Some((NodeId::new(id)?, disk(id)))).collect(),
+            callers: Vec::new(),
+            backups: Vec::new(),
+            condemned: BTreeSet::new(),
+            deleted: BTreeSet::new(),
+            ended: BTreeMap::new(),
+            survivors: BTreeMap::new(),
+            count: NODES,
+            story: Vec::new(),
+        }
+    }
+
     fn draw<T>(&self, all: impl IntoIterator<Item = T>) -> Option<T> {
         let mut all = Vec::from_iter(all);
         let drawn = self.choices.choose(SITE, all.len().max(1) as u64);
@@ -281,7 +288,10 @@ impl World {
             // The operator has been told about a conflict.
             Err(planner::Failure::Conflict(_)) => Ok(()),
             Err(planner::Failure::Missing(lost)) => Err(format!("{lost:?} stay missing")),
-            Ok(()) | Err(_) => self.check_owners(),
+            // Every group has been deleted, so there is nothing to recover.
+            Err(planner::Failure::Invalid(_)) if self.replicas().next().is_none() => Ok(()),
+            Err(failure) => Err(format!("the last recovery fails: {failure:?}")),
+            Ok(()) => self.check_owners(),
         }
     }
 
@@ -334,7 +344,7 @@ mod tests {
             first.parse().unwrap()..end.parse().unwrap()
         });
         // These seeds have found faults. A change of the choices gives them other runs.
-        let seeds = seeds.chain([4162, 99_300_733, 66_127_161]);
+        let seeds = seeds.chain([435, 4162, 99_300_733, 66_127_161]);
         let failures = seeds.filter_map(|seed| Some((seed, run(&Choices::random(seed)).err()?)));
         let failures: BTreeMap<_, _> = failures.take(5).collect();
         let shortest = failures.iter().min_by_key(|(_, text)| text.len());

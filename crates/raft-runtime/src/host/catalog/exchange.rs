@@ -93,6 +93,8 @@ impl GroupHost {
         if let Err(error) = self.learn(facts).await {
             tracing::warn!(%error, "cannot save the group catalog to disk");
         }
+        // The other node may have an empty disk, and learn only from this where the groups are.
+        self.note_peers();
         let catalog = self.catalog();
         if catalog.digest() == digest {
             return Response::NothingToMerge.encode();

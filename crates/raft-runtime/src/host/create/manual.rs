@@ -34,9 +34,8 @@ impl GroupHost {
     /// startup until the node leaves the group. If the group was deleted, the call only logs a
     /// warning.
     ///
-    /// Before the group bootstraps, its members ask each other whether it already exists (see
-    /// [`with_founding`](crate::RaftConfig::with_founding)). This keeps a node that has lost its
-    /// disk from bootstrapping the group a second time, but only if another listed member has data.
+    /// The group bootstraps only when all of `members` have said that they're empty, and no other
+    /// member has called within the [bootstrap delay](crate::RaftConfig::with_bootstrap_delay).
     ///
     /// # Errors
     ///

@@ -121,6 +121,7 @@ impl GroupHost {
         let registry = Arc::clone(&self.inner.resources.registry);
         let opened = self.inner.resources.opened.clone();
         let _changing = self.inner.changing.lock();
+        let inner = Arc::clone(&self.inner);
         self.with_storage(move |storage: &mut dyn Storage| {
             let mut outcome = Outcome::default();
             let mut batch = Vec::new();
@@ -138,6 +139,7 @@ impl GroupHost {
                 }
             }
             write(storage, &batch)?;
+            inner.just_written.lock().extend(&outcome.written);
             Ok(outcome)
         })?
     }

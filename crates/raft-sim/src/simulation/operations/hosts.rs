@@ -288,6 +288,10 @@ impl World {
         for node in reached {
             self.node(node).catalog.learn([Fact::Group(id, GroupFact::Created(founders))]);
         }
+        self.start_first_replicas(id, members);
+    }
+
+    pub(super) fn start_first_replicas(&mut self, id: GroupId, members: &BTreeSet<NodeId>) {
         let member = |node: &NodeId| {
             (*node, Member { address: "".into(), incarnation: Some(self.nodes[node].disk) })
         };
