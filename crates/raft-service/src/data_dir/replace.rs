@@ -25,7 +25,7 @@ const READY: &str = "replacement.ready";
 const MOVING: &str = "replacement.moving";
 const NEW_LOG: &str = "wal/replacement";
 
-/// Where the caller of [`DataDir::replace`] writes the new data. The log directory doesn't exist yet.
+/// Where [`DataDir::replace`] expects the new data. The log directory doesn't exist yet.
 #[derive(Debug)]
 pub struct Staging {
     /// The new data directory.

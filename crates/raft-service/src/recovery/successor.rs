@@ -1,9 +1,9 @@
 //! Remembers that another cluster has taken the place of this member's cluster.
 //!
-//! Suppose that `--force-new-cluster` is in settings that `n1` and `n2` share. `n1` starts first and
-//! becomes a new cluster. `n2` sees it and exits, but its supervisor keeps restarting it. Once `n1`
-//! restarts too, nothing responds, and `n2` would become a second cluster. So `n2` stores what it
-//! saw in the file [`SUCCESSOR`], and no recovery starts from its directory while that file exists.
+//! Suppose that `--force-new-cluster` is in settings that `n1` and `n2` share. `n1` starts first
+//! and becomes a new cluster. `n2` sees it and exits, but its supervisor keeps restarting it. Once
+//! `n1` restarts too, nothing responds, and `n2` would become a second cluster. So `n2` stores what
+//! it saw in the file [`SUCCESSOR`], and no recovery starts from its directory while that exists.
 
 use std::collections::BTreeSet;
 use std::fs;

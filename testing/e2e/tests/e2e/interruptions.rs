@@ -115,7 +115,11 @@ impl Program {
         match job {
             Job::Restore => {
                 let backup = self.dir().join("backup").display().to_string();
-                self.command(&["restore", &backup], &self.flags(&place.join(NEW)))
+                let mut flags = self.flags(&place.join(NEW));
+                if matches!(self, Self::Raftd(_)) {
+                    flags.push(format!("--wal-dir={}", place.join("log").display()));
+                }
+                self.command(&["restore", &backup], &flags)
             }
             Job::Recover => self.command(
                 &["recover", "--unsafe-forget-lost-members"],
@@ -228,7 +232,7 @@ async fn survives_every_interruption(mut program: Program, job: Job) {
     }
     assert!(seen.len() >= 8, "only {} states were reached", seen.len());
 
-    // Once the member has served, the same command would lose writes or claim to have done so.
+    // Once the member has served, the same command must neither act nor report success.
     assert!(output(program.job(job, &place)).await.status.success());
     program.serves_the_value(&new).await;
     assert!(!output(program.job(job, &place)).await.status.success());
