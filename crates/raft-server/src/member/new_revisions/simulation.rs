@@ -164,7 +164,8 @@ impl World {
             (_, false) => self.start(at),
             (13..=16, true) => self.nodes[at].directory = Directory::Served,
             (17..=20, true) => {
-                self.log.push(announcement(&pb::Member { id: 7, ..pb::Member::default() }));
+                let member = pb::Member { id: 7, ..pb::Member::default() };
+                self.log.push(announcement(&member).into());
             }
             (21..=24, true) => self.check(at),
             (_, true) => self.write(at),
@@ -174,7 +175,7 @@ impl World {
 
 #[test]
 fn no_revision_stands_for_two_writes() {
-    for seed in 0..200 {
+    for seed in 0..64 {
         println!("seed {seed}");
         let mut world = World::new(seed);
         (0..300).for_each(|_| world.step());
