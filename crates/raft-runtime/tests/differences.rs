@@ -205,6 +205,14 @@ fn on_disk(network: &Loopback, config: RaftConfig, directory: &Path) -> Builder 
     builder(network, config).storage(storage)
 }
 
+/// Runs the third initial member until the other two have bootstrapped the group. It has another
+/// backup, so it takes none of their entries.
+async fn bootstrap_with(third: Replicated<Counters>, first: &Replicated<Counters>) {
+    third.raft().avoid_leading(true);
+    while first.raft().barrier(Linearizable).await.is_err() {}
+    third.raft().shutdown().await;
+}
+
 /// Returns when a node reports a difference, or when a snapshot has given it the 70 of the others.
 async fn await_refusal(node: &Raft) {
     while !differs(node) {
@@ -228,6 +236,9 @@ async fn another_backup_is_refused_after_the_others_have_taken_snapshots_and_res
         let start = |id| on_disk(&network, config(id, 3), directory.path());
         let nodes: Vec<_> =
             (1..=running).map(|id| start(id).replicate(Counters::default()).unwrap()).collect();
+        if running == 2 {
+            bootstrap_with(start(3).replicate(Counters::default()).unwrap(), &nodes[0]).await;
+        }
         nodes[0].propose(Command::Add(1)).await.unwrap();
         for node in &nodes[..2] {
             node.read(Linearizable, |_| ()).await.unwrap();
@@ -278,6 +289,7 @@ async fn another_backup_is_refused_by_a_leader_that_has_joined_later() {
     };
     let joiner = builder(&network, RaftConfig::join(4)).replicate(Counters::default()).unwrap();
     let nodes = [start(1, [70, 30]), start(2, [70, 30]), joiner];
+    bootstrap_with(start(3, [30, 70]), &nodes[0]).await;
     let (first, joiner) = (nodes[0].raft(), nodes[2].raft().id());
     first.add_member(joiner, "n4").await.unwrap();
     first.status().wait_for(|it| it.membership.is_voter(joiner)).await.unwrap();
@@ -358,6 +370,8 @@ async fn a_node_that_cannot_ask_its_leader_for_the_backup_takes_no_entries() {
         builder(&network, config(id, 3)).storage(storage)
     };
     let nodes = [1, 2].map(|id| bootstrapped(id, [70, 30]).replicate(Counters::default()).unwrap());
+    let third = bootstrapped(3, [30, 70]).replicate(Counters::default()).unwrap();
+    bootstrap_with(third, &nodes[0]).await;
     nodes[0].propose(Command::Add(1)).await.unwrap();
     let (sender, mut requests) = mpsc::unbounded_channel();
     let third = bootstrapped(3, [30, 70]).transport(Odd(network.join(), Oddity::Crowded(sender)));
@@ -384,6 +398,7 @@ async fn the_offer_of_a_snapshot_lets_no_entries_onto_another_backup() {
         builder.replicate(Counters::default()).unwrap()
     };
     let nodes = [1, 2].map(|id| start(id, [70, 30]));
+    bootstrap_with(start(3, [30, 70]), &nodes[0]).await;
     nodes[0].propose(Command::Add(1)).await.unwrap();
     offers.send_replace(Some(nodes[0].raft().membership().await));
     let third = start(3, [30, 70]);
@@ -526,18 +541,16 @@ async fn a_new_cluster_from_a_survivor_keeps_the_types_of_its_data() {
 }
 
 #[tokio::test]
-async fn a_session_has_a_random_id_while_a_member_is_down_or_has_never_run() {
-    for running in [3, 2] {
-        let network = Loopback::network();
-        let start = |id| builder(&network, config(id, 3)).replicate(Counters::default()).unwrap();
-        let nodes: Vec<_> = (1..=running).map(start).collect();
-        for node in &nodes {
-            node.propose(Command::Add(1)).await.unwrap();
-        }
-        end(&nodes[2..]).await;
-        assert!(nodes[0].raft().open_session().await.unwrap().client().get() >= 1 << 52);
-        end(&nodes).await;
+async fn a_session_has_a_random_id_while_a_member_is_down() {
+    let network = Loopback::network();
+    let start = |id| builder(&network, config(id, 3)).replicate(Counters::default()).unwrap();
+    let nodes = [1, 2, 3].map(start);
+    for node in &nodes {
+        node.propose(Command::Add(1)).await.unwrap();
     }
+    end(&nodes[2..]).await;
+    assert!(nodes[0].raft().open_session().await.unwrap().client().get() >= 1 << 52);
+    end(&nodes).await;
 }
 
 #[tokio::test]

@@ -178,9 +178,9 @@ impl Member {
             );
         }
         format!(
-            "this member has no data and is waiting for the other initial members; start {} or \
-             check their logs; if the cluster has never run, you can remove them from \
-             --initial-cluster and add them later",
+            "this member has no data and is waiting for the other initial members; start {} (if \
+             they are running, check their logs; if the cluster has never run, you can remove them \
+             from --initial-cluster and add them later)",
             self.names(missing)
         )
     }

@@ -421,7 +421,7 @@ async fn a_member_does_not_guess_the_order_of_a_lost_value_and_recover_cuts_the_
     let refused = recover(&cluster, &["--accept-damaged-values"]).await.unwrap_err();
     assert!(refused.contains("--accept-data-loss"), "{refused}");
     let said = recover(&cluster, &["--accept-damaged-values", "--accept-data-loss"]).await.unwrap();
-    assert!(said.contains("every write after entry") && said.contains("--bump-revision"), "{said}");
+    assert!(said.contains("every write after entry") && said.contains("clients may"), "{said}");
     start_recovered(&mut cluster).await;
     let client = cluster.client(0);
     let others = pb::RangeRequest { key: "last".into(), range_end: "p".into(), ..all() };

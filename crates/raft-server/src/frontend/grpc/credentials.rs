@@ -78,6 +78,7 @@ async fn wait_for_users(
     member.must_have_caught_up().await?;
     if access == Access::Root && member.freshness() != Freshness::Current && !LOCAL.contains(&path)
     {
+        member.must_have_right_data()?;
         // The call would wait for a leader and then act with a permission that may be gone.
         member.log.linearizable().await?;
     }
