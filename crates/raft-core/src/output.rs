@@ -30,7 +30,8 @@ pub struct HardState {
 /// A change to the start of the log, which is written as part of a [`Persist`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Base {
-    /// Stores the initial membership on an empty disk. The log starts at index 1.
+    /// Stores the initial membership on an empty disk, or replaces it on a disk that has nothing
+    /// else. The log starts at index 1.
     ///
     /// If the membership's [ID](Membership::id) is above zero, the value is instead a *note* that
     /// the replica keeps about itself, such as the entry at which it became a member. A note can be
