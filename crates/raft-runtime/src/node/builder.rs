@@ -328,11 +328,17 @@ impl Builder {
             settings.config.leader_placement && transport.measure_round_trips();
         let log = read_log(&mut *storage, GroupId::ZERO, settings.types)?;
         let mut config = settings.config.clone();
-        settings.is_held = Contents::of(&log.restored) != Contents::Log;
+        let contents = Contents::of(&log.restored);
+        settings.is_held = contents != Contents::Log;
         if settings.is_held {
             config.founding = Some(Founding::OnRequest);
         }
-        let recovered = recover(&opened, log, state, &config)?;
+        let mut recovered = recover(&opened, log, state, &config)?;
+        // `raftd` is restored by an operator, and probes for the old cluster. An application may
+        // restore a backup whenever its disk is empty, so its nodes wait for all members.
+        if contents == Contents::Restored && settings.procedure.is_some() {
+            recovered.node.confirm_new_group();
+        }
         let own_procedure = prepare_start(&mut settings, &recovered.node, self.check.take());
         // An application that didn't set the delay hasn't allowed for it in its timeouts either.
         settings.timeouts_start_at = default_delay

@@ -326,7 +326,7 @@ mod tests {
     use super::*;
 
     fn seeds() -> std::ops::Range<u64> {
-        let usual = 0..200 * crate::thorough::times();
+        let usual = 0..400 * crate::thorough::times();
         std::env::var("RAFT_STARTUP_SEEDS").map_or(usual, |text| {
             let (first, end) = text.split_once("..").expect("a range such as 1000..2000");
             first.parse().unwrap()..end.parse().unwrap()

@@ -43,6 +43,19 @@ async fn a_single_member_that_is_restored_again_waits_for_the_cluster_that_it_be
     has_the_key(&cluster, 0).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_of_restored_members_starts_without_the_rest() {
+    let mut cluster = Cluster::start(Settings { members: 3, spares: 0, ..settings(&[]) }).await;
+    cluster.client(0).write("k", "v").await.unwrap();
+    save(&cluster).await;
+    cluster.kill(2).await;
+    for member in 0..2 {
+        restore(&mut cluster, member).await;
+    }
+    (0..2).for_each(|member| cluster.launch(member));
+    has_the_key(&cluster, 0).await;
+}
+
 /// Two initial members, which are restored while `later` voters keep running.
 async fn restored_beside(later: usize) -> Cluster {
     let mut cluster = Cluster::start(Settings { members: 2, spares: later, ..settings(&[]) }).await;
@@ -65,9 +78,8 @@ async fn restored_members_begin_no_second_cluster_beside_later_ones_with_a_quoru
     // The old cluster calls only after the member has given it time.
     cluster.log(0).wait_for(0, "found no existing cluster").await;
     (2..5).for_each(|member| cluster.launch(member));
-    cluster.log(0).wait_for(0, "restarting this member with updated information").await;
-    cluster.launch(1);
     cluster.log(0).wait_for(0, "members with different data were seen at").await;
+    cluster.launch(1);
     assert!(cluster.client(0).write("k", "split").await.is_err());
 }
 
