@@ -108,7 +108,7 @@ async fn empty_members_wait_for_a_silent_one_until_it_is_taken_off_the_list() {
     let nodes = start(&[1, 2, 3]);
     let waits = Trouble::WaitingForFounders { missing: vec![NodeId::new(3).unwrap()] };
     until("node 1 names node 3", async || nodes[0].troubles().contains(&waits).then_some(())).await;
-    // This outlasts the time after which restored members would start with a majority.
+    // This outlasts the time after which a majority would start a group that is known to be new.
     let impatient = nodes[0].with_timeout(Duration::from_secs(1));
     assert!(impatient.propose("key\0value").await.is_err());
     for node in &nodes {

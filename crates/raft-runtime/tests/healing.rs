@@ -149,7 +149,8 @@ async fn a_disk_with_the_data_of_another_group_is_not_readmitted() {
     let before = nodes[0].membership().await;
     stop(nodes.split_off(4)).await;
     nodes.push(on_disk(&network));
-    until("the report of that disk", async || nodes[0].troubles().pop()).await;
+    // Both sides have a leader and report no trouble, so wait for the reports of that disk.
+    receives(&nodes[0], &nodes[4], 2).await;
     let has_readmitted = |status: &Status| status.membership.members() != before.members();
     never(&nodes[0], has_readmitted, receives(&nodes[0], &nodes[1], 35)).await;
     stop(nodes).await;

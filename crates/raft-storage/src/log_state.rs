@@ -226,9 +226,11 @@ impl LogState {
     /// itself.
     pub(crate) fn create(&mut self, membership: Membership) -> Result<(), RuleError> {
         let is_note = membership.id() != EntryId::ZERO;
+        // The initial members can be corrected for as long as the disk has nothing else.
+        let has_note = self.created.as_ref().is_some_and(|it| it.decode().id() != EntryId::ZERO);
         self.check(
-            is_note || !self.has_data(),
-            "a group must be created only once, before any other write",
+            is_note || !has_note && self.snapshot.is_none() && self.last == EntryId::ZERO,
+            "a group must be created before any other write",
             membership.id(),
         )?;
         self.created = Some(membership.into());

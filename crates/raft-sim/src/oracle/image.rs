@@ -161,8 +161,8 @@ impl Image {
             Some(Base::Created(created)) => {
                 self.is_created = true;
                 (self.floor, self.is_set_back) = (created.id(), created.is_set_back());
-                if self.members.is_empty() {
-                    self.members.extend(initial(created));
+                if self.members.is_empty() || created.id() == EntryId::ZERO {
+                    self.members = initial(created).into_iter().collect();
                 }
             }
             Some(Base::Compacted { snapshot, upto }) => {
