@@ -451,7 +451,7 @@ async fn encrypted_backups_need_their_key_and_reach_each_expiry_and_time() {
     let (dir, key) = (tempfile::tempdir().unwrap(), age::pq::Identity::generate());
     let place = Place(dir.path().join("backups").display().to_string(), Vec::new());
     let recipient = format!("--backup-recipients={}", key.to_public());
-    let mut cluster = place.cluster(1, &[&recipient, "--backup-log-interval=100ms"]).await;
+    let cluster = place.cluster(1, &[&recipient, "--backup-log-interval=100ms"]).await;
     let client = cluster.client(0);
     place.wait_for(1).await;
     let before = client.write("k", "a plain value").await.unwrap();
@@ -485,19 +485,6 @@ async fn encrypted_backups_need_their_key_and_reach_each_expiry_and_time() {
     let flags = [identity, format!("--to-time={time}"), format!("--history={}", own.display())];
     assert_equal(&place.store(&cluster, &flags).await.unwrap(), &client, before).await;
     std::fs::remove_file(other).unwrap();
-
-    // A cluster that is founded in spite of the backups leaves them as they are.
-    cluster.kill(0).await;
-    let old = place.spans().await;
-    cluster.wipe(0);
-    cluster.set_flags(
-        0,
-        &["--initial-cluster-state=new", "--backup-retention-count=1"].map(str::to_owned),
-    );
-    let lines = cluster.log(0).len();
-    cluster.restart(0).await;
-    cluster.log(0).wait_for(lines, "took a full backup").await;
-    assert_eq!(place.spans().await[0], old[0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,6 +23,7 @@ struct Node {
 }
 
 struct World {
+    seed: u64,
     random: u64,
     millis: u64,
     cluster: ClusterId,
@@ -51,6 +52,7 @@ fn load(snapshot: &Bytes) -> Machine {
 impl World {
     fn new(seed: u64) -> Self {
         let mut world = Self {
+            seed,
             random: seed,
             // The clock is right, or it's before the epoch of the jumps, or far in the future.
             millis: [1_800_000_000_000, 1_800_000_000_000, 0, 4_000_000_000_000]
@@ -116,7 +118,8 @@ impl World {
         self.catch_up(at);
         let revision = self.nodes[at].machine.store.revision();
         assert!(revision < 10_i64.pow(14));
-        assert_eq!(self.seen.insert(revision, self.millis), None, "{revision} is used twice");
+        let is_new = self.seen.insert(revision, self.millis).is_none();
+        assert!(is_new, "seed {}: revision {revision} is used twice", self.seed);
     }
 
     /// A client reads and watches from each revision that it has seen.
@@ -128,7 +131,7 @@ impl World {
             match read {
                 Ok(read) => assert!(*read.kvs[0].value == value.to_le_bytes() && watch.is_ok()),
                 Err(RequestError::Compacted { compacted, .. }) => {
-                    assert!(watch.is_err(), "a watch resumes after the lost revision {revision}");
+                    assert!(watch.is_err(), "seed {}: a watch resumes after {revision}", self.seed);
                     assert!(store.events((KEY, b""), compacted).is_ok());
                 }
                 Err(error) => panic!("{error}"),
@@ -176,7 +179,6 @@ impl World {
 #[test]
 fn no_revision_stands_for_two_writes() {
     for seed in 0..64 {
-        println!("seed {seed}");
         let mut world = World::new(seed);
         (0..300).for_each(|_| world.step());
         (0..world.nodes.len()).for_each(|at| world.catch_up(at));
