@@ -192,7 +192,7 @@ impl Leader {
                 out.dropped("payload does not match its checksum");
                 continue;
             }
-            if self.transfer.is_some() {
+            if self.transfer.is_some() || state.has_wrong_log() {
                 refused.push((origin.ticket, RefusedProposal::NotLeader));
             } else if !state.has_disk_space_for(&payload) {
                 refused.push((origin.ticket, RefusedProposal::StorageFull));
@@ -280,7 +280,10 @@ impl Leader {
         let counts = self.progress.get(&node).is_none_or(|progress| progress.counts(state));
         let is_confirmed =
             counts && state.membership.has_quorum(|it| it == node || it == state.me.node);
-        if is_confirmed && index >= self.term_start {
+        if state.has_wrong_log() {
+            let response = ReadIndexResponse { batch, index: None };
+            state.send(out, node, epoch, Body::ReadIndexResponse(response));
+        } else if is_confirmed && index >= self.term_start {
             mark!("read-confirmed-by-its-request");
             self.answer_read(state, out, reader, index);
         } else if self.on_read(state, reader).is_err() && !self.reads.contains(reader) {
@@ -583,7 +586,7 @@ impl Leader {
                     }
                     // A leader that avoids leading offers no snapshot, because its state may be
                     // wrong.
-                    Step::Offer(_) if state.host.avoids_leading => {}
+                    Step::Offer(_) if state.host.avoids_leading || state.has_wrong_state() => {}
                     Step::Offer(offer) => {
                         state.send(out, *peer, progress.epoch(), Body::InstallSnapshot(offer));
                     }

@@ -132,6 +132,11 @@ impl Oracle {
         self.lost_disks.iter().filter(move |it| it.node == node && it.image.incarnation == disk)
     }
 
+    /// How often a node has lost its disk or its replica, or went back.
+    pub(crate) fn losses_of(&self, node: NodeId) -> usize {
+        self.lost_disks.iter().filter(|lost| lost.node == node).count()
+    }
+
     /// Whether the present disk of a node once had entries that it may have lost.
     pub(crate) fn has_forgotten(&self, node: NodeId) -> bool {
         self.earlier_states(node).next().is_some()

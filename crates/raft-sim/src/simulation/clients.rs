@@ -309,6 +309,7 @@ impl Simulation {
         let proposed = process.raft.propose(now, payload, ticket);
         if proposed.is_ok() {
             process.open.insert(ticket);
+            self.check_may_serve(machine)?;
         } else {
             self.group.oracle.check_denied(node, ticket)?;
         }
@@ -339,6 +340,7 @@ impl Simulation {
             process.bounded.insert(ticket);
         }
         self.group.oracle.note_read(ticket, process.raft.state());
+        self.check_may_serve(machine)?;
         Ok(accepted)
     }
 

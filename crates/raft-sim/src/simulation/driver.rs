@@ -85,6 +85,7 @@ impl Simulation {
     /// Runs the checks on the state of a node.
     pub(super) fn check_node(&mut self, machine: usize) -> Check {
         self.detect_fork(machine)?;
+        self.check_verdict(machine)?;
         self.record_state(machine);
         self.check_avoided_leading(machine)?;
         let target = &self.machines[machine];
@@ -478,7 +479,8 @@ impl Simulation {
         let present = process.raft.state().membership();
         let is_other = reason == RefusalReason::ForeignIncarnation
             && self.group.oracle.may_refuse(node, present, peer);
-        if is_other || self.group.oracle.is_forked {
+        let is_old_copy = reason == RefusalReason::OldCopy && self.is_old_copy(peer.node);
+        if is_other || is_old_copy || self.group.oracle.is_forked {
             return Ok(());
         }
         let text = format!("{node} refuses {peer}, whose disk is the recorded one: {reason:?}");

@@ -16,6 +16,7 @@ use super::databases::OwnFiles;
 use super::liveness::Liveness;
 use super::operator::RequestedChange;
 use super::splits::Descent;
+use super::verdicts::Verdicts;
 use crate::checked_state_machine::StateMachineChecker;
 use crate::history::History;
 use crate::oracle::{Check, ElectionRules, Oracle};
@@ -47,6 +48,7 @@ pub(crate) struct Group {
     /// For each follower that has not noticed that its disk went back: since when, and how many
     /// responses its leader has received.
     pub(crate) unaware: BTreeMap<NodeId, (u64, u32)>,
+    pub(crate) verdicts: Verdicts,
     pub(crate) trace: Option<Trace>,
     /// The steps of the replicas for the TLA+ model, if they are recorded.
     pub(crate) recorder: Option<Recorder>,
@@ -76,6 +78,7 @@ impl Group {
             probe: None,
             liveness: None,
             unaware: BTreeMap::new(),
+            verdicts: Verdicts::default(),
             trace: None,
             recorder: None,
             is_finished: false,

@@ -53,7 +53,27 @@ impl Simulation {
         (0..self.machines.len()).map(|machine| self.state(machine).map(summary)).collect()
     }
 
+    /// Checks that old disks haven't stopped a quorum that has kept its own.
+    pub(super) fn check_intact_quorum_serves(&self, incident: &Incident) -> Check {
+        let is_intact = |node| !incident.forgetful.contains(&machine_of(node));
+        let is_stopped = |machine: &usize| {
+            self.machines[*machine].process().is_some_and(|it| it.raft.is_stopped())
+                && self.serves(*machine)
+                && self.group.oracle.images[*machine].hashes.starts_with(&incident.committed)
+        };
+        match (0..self.machines.len()).find(is_stopped) {
+            Some(leader) if is_quorum(&incident.membership, is_intact) => {
+                let node = self.machines[leader].id;
+                Err(Failure::on_node("verdict", node, format!("{node} stops an intact quorum")))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     pub(super) fn check_outcome(&self, incident: &Incident) -> Check {
+        if let Some(text) = self.unheeded_verdict() {
+            return Err(Failure::new("verdict", text));
+        }
         let fail = |text: String| Err(Failure::new("healing", text));
         let is_well = |machine: &usize| {
             self.state(*machine).is_some() && incident.sick.is_none_or(|(sick, _)| sick != *machine)

@@ -38,6 +38,9 @@ pub(super) enum Sickness {
 const HEALING_TIMEOUTS: u64 = 25;
 const REST_TIMEOUTS: u64 = 8;
 
+/// Stopped members restart only this early in an incident, so that the cluster can come to rest.
+const RESTART_TIMEOUTS: u64 = 17;
+
 impl Simulation {
     pub(super) fn begin_incident(&mut self, leader: usize) {
         let Some(state) = self.state(leader) else { return };
@@ -56,11 +59,18 @@ impl Simulation {
         let any = *self.choices.pick(Site::Operator, &running);
         let victim = *self.choices.pick(Site::Operator, &[leader, any, any]);
         let (nodes, kind) =
-            (vec![self.machines[victim].id], self.choices.choose(Site::Operator, 6));
+            (vec![self.machines[victim].id], self.choices.choose(Site::Operator, 7));
+        // Only such a member can bootstrap a second cluster with the ID of the first.
+        let first = &self.machines[0].installation;
+        let lists_only_itself = first.listed == 1 && !first.has_moved;
         let text = match kind {
+            _ if lists_only_itself && self.choices.chance(Site::Operator, 600_000) => {
+                self.lose_disks_unseen(&running, &mut incident)
+            }
             0 => self.replace_machine(victim),
             1 => self.break_disk(victim, &mut incident),
             2 => self.cut_some_links(victim, &mut incident),
+            3 => self.lose_disks_unseen(&running, &mut incident),
             _ => self.lose_disks(&running, &mut incident),
         };
         self.record(|| What::Fault { nodes, text: format!("incident: {text}") });
@@ -121,6 +131,43 @@ impl Simulation {
         "disks are wiped or set back"
     }
 
+    /// Gives the group every chance to fork: the first member is wiped or set back, or a majority is
+    /// set back, while all members that remember are down.
+    fn lose_disks_unseen(&mut self, running: &[usize], incident: &mut Incident) -> &'static str {
+        let began_alone =
+            self.parameters.nodes == 1 && self.choices.chance(Site::Operator, 800_000);
+        let wipes = began_alone && self.choices.chance(Site::Operator, 600_000);
+        let hits = if began_alone { 1 } else { running.len() / 2 + 1 };
+        for (position, machine) in running.iter().copied().enumerate() {
+            if position >= hits || !wipes && self.machines[machine].copy.is_none() {
+                self.power_off(machine);
+                self.power_on_after(machine, 5);
+                continue;
+            }
+            if wipes {
+                self.replace_disk(machine);
+                self.machines[machine].installation.ids = None;
+            } else {
+                self.set_back(machine);
+            }
+            incident.forgetful.insert(machine);
+            self.start_after(machine, 0);
+        }
+        "disks are wiped or set back while the other members are down"
+    }
+
+    /// Now and then restarts a member that has stopped serving, which must not make it serve again.
+    fn restart_stopped_members(&mut self) {
+        for machine in 0..self.machines.len() {
+            let is_stopped =
+                self.machines[machine].process().is_some_and(|it| it.raft.is_stopped());
+            if is_stopped && self.choices.chance(Site::Operator, 50_000) {
+                self.power_off(machine);
+                self.start_after(machine, 0);
+            }
+        }
+    }
+
     pub(super) fn power_off(&mut self, machine: usize) {
         if !self.machines[machine].is_down() {
             self.crash(machine, Crash::Power, "is switched off");
@@ -130,15 +177,26 @@ impl Simulation {
     }
 
     pub(super) fn power_on(&mut self, machine: usize) {
+        self.power_on_after(machine, 0);
+    }
+
+    /// Starts a machine at a random time after this many of the longest election timeouts.
+    fn power_on_after(&mut self, machine: usize, timeouts_min: u64) {
+        if self.machines[machine].is_down() {
+            let timeout = self.parameters.election_max_ns();
+            let timeouts = *self.choices.pick(Site::Operator, &[1, 3, 8]);
+            let delay = self.choices.choose(Site::Operator, timeouts * timeout);
+            self.start_after(machine, timeouts_min * timeout + delay);
+        }
+    }
+
+    fn start_after(&mut self, machine: usize, delay_ns: u64) {
         let target = &mut self.machines[machine];
         if target.is_down() {
             // This start takes the place of any that is scheduled.
             (target.is_out, target.life) = (false, target.life + 1);
-            let timeouts = *self.choices.pick(Site::Operator, &[1, 3, 8]);
-            let delay =
-                self.choices.choose(Site::Operator, timeouts * self.parameters.election_max_ns());
             let life = target.life;
-            self.push(self.now + delay, Event::Start { machine, life });
+            self.push(self.now + delay_ns, Event::Start { machine, life });
         }
     }
 
@@ -154,8 +212,12 @@ impl Simulation {
             incident.healed.get_or_insert(terms);
         }
         let incident = incident.clone();
+        self.check_intact_quorum_serves(&incident)?;
+        if self.now < incident.began_at + RESTART_TIMEOUTS * self.parameters.election_max_ns() {
+            self.restart_stopped_members();
+        }
         if self.now < self.end_of(&incident) {
-            return Ok(());
+            return self.resolve_stop().map(drop);
         }
         self.check_outcome(&incident)?;
         let goes_on = incident.sick.is_none() && !self.group.oracle.is_forked;
