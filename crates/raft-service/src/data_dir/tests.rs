@@ -22,7 +22,7 @@ fn fill(path: &Path) -> Result<Filling, DirectoryError> {
 }
 
 fn write_state(storage: &mut FileStorage) {
-    let config = RaftConfig::new(1, [1]);
+    let config = RaftConfig::new(1, Vec::new());
     bootstrap(storage, &config, &TypedStateMachine::new(Nothing)).unwrap();
 }
 
