@@ -35,7 +35,7 @@ pub(super) fn feature_gates(parsed: &mut Parsed, warnings: &mut Vec<String>) {
         match fixed_behavior(name.trim()) {
             Some((behavior, _)) if behavior == is_on => {}
             Some((_, why)) => {
-                warnings.push(format!("--feature-gates: {word} has no effect: {why}"))
+                warnings.push(format!("--feature-gates: {word} has no effect: {why}"));
             }
             None => warnings.push(format!("--feature-gates: {word} has no effect")),
         }

@@ -37,7 +37,7 @@ const TALOS: &str = "--name=cp2 --auto-tls=false --peer-auto-tls=false --data-di
     TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,\
     TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305";
 
-const TALOS_WARNINGS: &[&str] = &["has been renamed"; 3];
+const TALOS_WARNINGS: &[&str] = &["has been renamed"];
 
 const KUBEADM: &str = "--name=cp2 --feature-gates=InitialCorruptCheck=true --data-dir=/var/lib/etcd
     --listen-client-urls=https://127.0.0.1:2379,https://10.0.0.2:2379
