@@ -205,6 +205,18 @@ fn on_disk(network: &Loopback, config: RaftConfig, directory: &Path) -> Builder 
     builder(network, config).storage(storage)
 }
 
+/// Opens the storage of a node, and gives it a backup with these counts the first time.
+fn restored(directory: &Path, id: u64, counts: [u64; 2]) -> FileStorage {
+    let path = directory.join(id.to_string());
+    let is_new = !path.exists();
+    let mut storage = FileStorage::open(path).unwrap();
+    if is_new {
+        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
+        bootstrap(&mut storage, &config(id, 3), &backup).unwrap();
+    }
+    storage
+}
+
 /// Runs the third initial member until the other two have bootstrapped the group. It has another
 /// backup, so it takes none of their entries.
 async fn bootstrap_with(third: Replicated<Counters>, first: &Replicated<Counters>) {
@@ -282,9 +294,7 @@ async fn another_backup_whose_node_has_led_once_is_refused_after_an_upgrade() {
 async fn another_backup_is_refused_by_a_leader_that_has_joined_later() {
     let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
     let start = |id, counts: [u64; 2]| {
-        let mut storage = FileStorage::open(directory.path().join(format!("{id}"))).unwrap();
-        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
-        bootstrap(&mut storage, &config(id, 3), &backup).unwrap();
+        let storage = restored(directory.path(), id, counts);
         builder(&network, config(id, 3)).storage(storage).replicate(Counters::default()).unwrap()
     };
     let joiner = builder(&network, RaftConfig::join(4)).replicate(Counters::default()).unwrap();
@@ -364,9 +374,7 @@ impl Transport for Odd {
 async fn a_node_that_cannot_ask_its_leader_for_the_backup_takes_no_entries() {
     let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
     let bootstrapped = |id, counts: [u64; 2]| {
-        let mut storage = FileStorage::open(directory.path().join(format!("{id}"))).unwrap();
-        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
-        bootstrap(&mut storage, &config(id, 3), &backup).unwrap();
+        let storage = restored(directory.path(), id, counts);
         builder(&network, config(id, 3)).storage(storage)
     };
     let nodes = [1, 2].map(|id| bootstrapped(id, [70, 30]).replicate(Counters::default()).unwrap());
@@ -390,9 +398,7 @@ async fn the_offer_of_a_snapshot_lets_no_entries_onto_another_backup() {
     let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
     let offers = watch::Sender::new(None);
     let start = |id, counts: [u64; 2]| {
-        let mut storage = FileStorage::open(directory.path().join(format!("{id}"))).unwrap();
-        let backup = TypedStateMachine::new(Counters((0..).zip(counts).collect(), 0));
-        bootstrap(&mut storage, &config(id, 3), &backup).unwrap();
+        let storage = restored(directory.path(), id, counts);
         let transport = Odd(network.join(), Oddity::Offering(offers.subscribe()));
         let builder = Raft::builder(config(id, 3)).storage(storage).transport(transport);
         builder.replicate(Counters::default()).unwrap()
