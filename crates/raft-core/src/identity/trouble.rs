@@ -52,8 +52,8 @@ pub enum Trouble {
         last: EntryId,
     },
     /// This replica and a peer belong to the same group but have diverged logs, for example because
-    /// the group was bootstrapped twice. Neither replica accepts data from the other. Only a replica
-    /// without a leader reports this condition, so a leftover disk can't disturb a healthy group.
+    /// the group was bootstrapped twice. Neither replica accepts data from the other. Only a
+    /// replica without a leader reports this, so a leftover disk can't disturb a healthy group.
     TwoHistories {
         /// The peer.
         peer: NodeId,

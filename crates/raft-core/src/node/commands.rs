@@ -170,8 +170,8 @@ impl RaftNode {
         begun
     }
 
-    /// Returns whether this replica's copy is [proven wrong](crate::Trouble::stops_serving), so that
-    /// it refuses proposals and reads.
+    /// Returns whether this replica's copy is [proven wrong](crate::Trouble::stops_serving), so
+    /// that it refuses proposals and reads.
     pub fn is_stopped(&self) -> bool {
         self.state.server.is_stopped()
     }

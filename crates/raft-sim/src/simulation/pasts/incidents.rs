@@ -131,8 +131,8 @@ impl Simulation {
         "disks are wiped or set back"
     }
 
-    /// Gives the group every chance to fork: the first member is wiped or set back, or a majority is
-    /// set back, while all members that remember are down.
+    /// Gives the group every chance to fork: the first member is wiped or set back, or a majority
+    /// is set back, while all members that remember are down.
     fn lose_disks_unseen(&mut self, running: &[usize], incident: &mut Incident) -> &'static str {
         let began_alone =
             self.parameters.nodes == 1 && self.choices.chance(Site::Operator, 800_000);
