@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raft_runtime::{ClusterId, Protection, Raft, probe};
+use raft_runtime::{ClusterId, EntryId, Protection, Raft, probe};
 use tokio::task::spawn_blocking;
 
 use super::compare::{Answer, Refusal};
@@ -74,6 +74,10 @@ pub async fn watch(raft: Raft, own: ClusterId, directory: PathBuf, protection: P
             continue;
         }
         let membership = raft.metrics().status().membership;
+        // A cluster that has never had a leader has no successor, only members restored otherwise.
+        if membership.id() == EntryId::ZERO {
+            continue;
+        }
         let others = membership.members().iter().filter(|(node, _)| **node != raft.id());
         let addresses: BTreeSet<_> =
             others.map(|(_, it)| String::from_utf8_lossy(&it.address).into_owned()).collect();
