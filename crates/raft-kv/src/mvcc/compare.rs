@@ -68,6 +68,12 @@ impl Mvcc {
         let is_missing = found.peek().is_none();
         let (number, operand): (fn(&Version) -> i64, _) = match compare.target {
             CompareTarget::Version(operand) => (|it| it.written().puts, operand),
+            // This means "unchanged since I read it", but the restore may have taken the key back.
+            CompareTarget::Create(operand) | CompareTarget::Mod(operand)
+                if compare.result == CompareResult::Less && self.gap_behind(operand).is_some() =>
+            {
+                return Ok(false);
+            }
             CompareTarget::Create(operand) => (|it| it.written().created.get(), operand),
             CompareTarget::Mod(operand) => (|it| it.modified().get(), operand),
             CompareTarget::Lease(operand) => (|it| it.written().lease, operand),

@@ -9,6 +9,7 @@
 //! | Read at 11 to 999 | Compacted at 1000 |
 //! | Watch from 11 or before, or from 1000 | As usual: the client has seen no lost write |
 //! | Watch from 12 to 999 | Compacted at 1000 |
+//! | Compare that a key's revision is less than 12 to 999 | Fails |
 //! | Compaction at 11 to 999 | Compacts at 1000 |
 //!
 //! A compaction keeps the gaps. There is only one for each restore.
@@ -52,6 +53,12 @@ impl Mvcc {
         self.gaps.iter().copied().find(|gap| gap.after.get() < revision && revision < gap.to.get())
     }
 
+    /// The gap that has skipped both this revision and the one before it. A client that asks what
+    /// has changed from such a revision on has seen a lost write.
+    pub(super) fn gap_behind(&self, revision: i64) -> Option<Gap> {
+        self.gap_around(revision).filter(|gap| gap.after.next().get() < revision)
+    }
+
     /// Refuses to read at a revision that is compacted or skipped.
     pub(crate) fn refuse_compacted(&self, requested: i64) -> Result<(), RequestError> {
         self.refuse(requested, self.gap_around(requested))
@@ -60,7 +67,7 @@ impl Mvcc {
     /// Refuses to list the changes from a revision on, if some of them are compacted or if the
     /// client has seen a skipped revision.
     pub(crate) fn refuse_changes_from(&self, requested: i64) -> Result<(), RequestError> {
-        let gap = self.gap_around(requested).filter(|gap| gap.after.next().get() < requested);
+        let gap = self.gap_behind(requested);
         self.refuse(requested, gap)
     }
 

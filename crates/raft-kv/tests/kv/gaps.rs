@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use raft_core::{EntryId, StateMachine as _};
 use raft_kv::{
-    AuthChange, Command, CompactionRequest, KvStore, PutRequest, RangeRequest, RequestError,
-    SharedStore,
+    AuthChange, Command, CompactionRequest, Compare, CompareResult, CompareTarget, KvStore,
+    PutRequest, RangeRequest, RequestError, SharedStore, TxnRequest,
 };
 
 fn put(store: &mut SharedStore) {
@@ -75,6 +75,22 @@ fn a_compaction_in_a_gap_ends_behind_it() {
         assert_eq!(store.compacted_revision(), compacted);
         assert_eq!((read(&store, 2), watch(&store, 2)), (Err(compacted), Err(compacted)));
         assert!(read(&store, compacted).is_ok() && watch(&store, compacted).is_ok());
+    }
+}
+
+#[test]
+fn no_key_is_unchanged_since_a_lost_revision() {
+    let store = store_with_gaps();
+    for key in [&b"k"[..], b"missing"] {
+        for target in [CompareTarget::Mod, CompareTarget::Create] {
+            let holds = |revision| {
+                let (result, target) = (CompareResult::Less, target(revision));
+                let compare = vec![Compare { key, range_end: b"", result, target }];
+                let txn = TxnRequest { compare, success: Vec::new(), failure: Vec::new() };
+                store.read_txn(&txn).unwrap().succeeded
+            };
+            assert_eq!([302, 303, 399, 400].map(holds), [true, false, false, true]);
+        }
     }
 }
 
