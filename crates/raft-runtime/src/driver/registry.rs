@@ -7,10 +7,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use raft_core::start::REFUSED_CALL_TIME;
 use raft_core::{Body, GroupId, Member, NodeId, Time};
 use raft_net::{InboundHandler, RefusalCode, Transport, TransportEvent};
 use raft_storage::NewGroup;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 use crate::driver::knowledge::Knowledge;
 use crate::driver::load::Load;
@@ -77,11 +79,20 @@ pub(crate) struct Callers {
     connected: BTreeSet<NodeId>,
     /// The nodes that have shown that they have a group. They count even after they disconnect.
     with_groups: BTreeSet<NodeId>,
+    /// When the transport last refused each node. Such a node counts until it stops calling.
+    refused_at: BTreeMap<NodeId, Instant>,
 }
 
 impl Callers {
     pub(crate) fn all(&self) -> BTreeSet<NodeId> {
-        &self.connected | &self.with_groups
+        let refused = self.refused_at.iter().filter(|(_, at)| at.elapsed() < REFUSED_CALL_TIME);
+        let refused = refused.map(|(node, _)| node);
+        self.connected.iter().chain(&self.with_groups).chain(refused).copied().collect()
+    }
+
+    pub(crate) fn note_refused(&mut self, node: NodeId) {
+        self.refused_at.retain(|_, at| at.elapsed() < REFUSED_CALL_TIME);
+        self.refused_at.insert(node, Instant::now());
     }
 
     fn note(&mut self, event: &TransportEvent) {

@@ -66,7 +66,7 @@ impl GroupHost {
     /// with an empty disk first waits for its [bootstrap
     /// delay](crate::RaftConfig::with_bootstrap_delay), and also asks the nodes that connect to it
     /// in that time. If an ID has been used before but no node that responds has the group, the
-    /// call waits for all nodes.
+    /// call waits for all nodes. If none of them has the group, it's created again, empty.
     ///
     /// # Errors
     ///

@@ -12,6 +12,7 @@
 //! A step may arrive late or twice. So before a node deletes or overwrites anything, it checks the
 //! step against its own disk. A failed step is only reported, and the sender plans again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -164,7 +165,7 @@ impl GroupHost {
     }
 
     async fn serve_create_unless_claimed(&self, request: Create) -> Bytes {
-        if !self.await_callers().await {
+        if !self.await_callers(&BTreeSet::new()).await {
             return Bytes::new();
         }
         let claimed = self.inner.splits.lock().claimed(&request.groups);

@@ -53,6 +53,10 @@ impl Directory for NodeDirectory {
             }
             Some(Procedure::OfProgram(_) | Procedure::OfRuntime(_)) | None => {}
         }
+        // A wrong address can lead a node back to itself.
+        if self.registry.is_host && caller.peer != self.me.peer {
+            self.registry.callers.lock().note_refused(caller.peer.node);
+        }
         // With these codes, the caller has this node's cluster ID and takes it for its peer.
         if matches!(refusal.code, RefusalCode::Certificate | RefusalCode::UnknownNode) {
             self.hold_sole_voters(caller.peer.node, address, refusal);

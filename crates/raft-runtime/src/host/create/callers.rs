@@ -4,7 +4,8 @@
 //! node 1 alone and then added nodes 2 and 3. Node 1 loses its disk, starts again, and is asked
 //! whether the ID 7 is in use. Nodes 2 and 3 are still dialing it, so node 1 holds back its
 //! response until they've had time to connect. It then fetches their catalogs, from which the
-//! creation learns of group 7 and of the nodes that it has to ask.
+//! creation learns of group 7 and of the nodes that it has to ask. A restore waits in the same
+//! way, so that it finds the replicas that it has to stop.
 
 use std::collections::BTreeSet;
 
@@ -29,14 +30,15 @@ impl GroupHost {
     }
 
     /// Waits until this node can say which IDs are in use. Returns `false` if it still can't after
-    /// a limited time, so that the request ends before its sender tries again.
-    pub(in crate::host) async fn await_callers(&self) -> bool {
-        timeout(self.step_time_max(), self.hear_callers()).await.unwrap_or(false)
+    /// a limited time, so that the request ends before its sender tries again. The `lost` nodes
+    /// aren't asked.
+    pub(in crate::host) async fn await_callers(&self, lost: &BTreeSet<NodeId>) -> bool {
+        timeout(self.step_time_max(), self.hear_callers(lost)).await.unwrap_or(false)
     }
 
-    async fn hear_callers(&self) -> bool {
+    async fn hear_callers(&self, lost: &BTreeSet<NodeId>) -> bool {
         let config = &self.inner.settings.config;
-        let mut heard = BTreeSet::new();
+        let mut heard = lost.clone();
         while self.is_empty() {
             let uptime = self.inner.started_at.elapsed();
             let unasked = &self.registry().callers.lock().all() - &heard;
@@ -80,8 +82,9 @@ impl GroupHost {
         if self.registry().is_due(Warning::SilentCallers, self.inner.resources.opened.clock.now()) {
             tracing::warn!(
                 ?silent,
-                "not creating groups on an empty disk: these nodes called but don't respond; start \
-                 them, or call `readmit_node` on them if this disk was replaced"
+                "not creating or restoring groups on an empty disk: these nodes called but can't \
+                 be asked; start them, stop any that this node refuses, or call `readmit_node` on \
+                 them if this disk was replaced"
             );
         }
     }

@@ -171,7 +171,8 @@ impl GroupHost {
     }
 
     /// Restores a group from a backup, with `members` as its members. This node must be one of
-    /// them. If the group doesn't exist, the restore creates it.
+    /// them. If the group doesn't exist, the restore creates it. A node with an empty disk first
+    /// waits for calls from other nodes, as in [`create_groups`](Self::create_groups).
     ///
     /// **The group's current data is discarded on all nodes**, including anything written while the
     /// restore is running. The nodes keep [copies](Self::discarded) of that data for 30 hours. The

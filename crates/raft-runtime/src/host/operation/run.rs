@@ -78,6 +78,13 @@ impl Run {
 
     /// Runs rounds until the operation has a result or the host stops.
     pub(super) async fn finish(mut self) -> Result<(), OperationError> {
+        // An empty disk knows no other nodes, so a survey would miss those that run the group.
+        let is_restore = matches!(self.driver.goal(), Goal::Restore(_));
+        while is_restore && !self.host.await_callers(&self.driver.options().lost).await {
+            self.host.check_running()?;
+            sleep(self.host.inner.settings.config.election_timeout_max).await;
+        }
+
         let started = Instant::now();
         loop {
             self.host.check_running()?;
