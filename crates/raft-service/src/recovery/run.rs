@@ -197,8 +197,14 @@ impl Recovery<'_> {
     /// Returns the outcome of this very recovery, if it's complete and no member has run since.
     fn repeat(&self, fence: &Fence, to: PathBuf) -> Option<Outcome> {
         let (done, document) = Recovered::read(&to)?;
-        let is_same =
-            absolute(&to).ok()? == fence.into && done.cluster.to_string() == fence.cluster;
+        // A survivor that has turned up since may have newer writes, and was never compared.
+        let compared = document["survivors"].as_array()?;
+        let was_compared = |(_, report): &(String, Report)| {
+            compared.iter().any(|it| it["node"] == format!("{:x}", report.node().get()))
+        };
+        let is_same = absolute(&to).ok()? == fence.into
+            && done.cluster.to_string() == fence.cluster
+            && read_reports(self.survivors).ok()?.iter().all(was_compared);
         let is_fresh = check_stopped(&to).is_ok() && !has_served(&to);
         let is_repeated = self.is_confirmed && is_same && is_fresh && sync(&to).is_ok();
         is_repeated.then(|| Outcome { text: String::new(), document, to, end: End::Done(done) })

@@ -397,6 +397,18 @@ fn a_recovery_happens_once_and_is_counted() {
     assert_eq!((history.len(), &history[0]["recovery"]), (1, &Value::from(1)));
 }
 
+#[test]
+fn a_repeated_recovery_does_not_accept_a_survivor_that_it_never_compared() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut options = survivor(directory.path());
+    said(&options);
+    let file = directory.path().join("2.report");
+    fs::write(&file, report(2, Ok(log(&[(1, 1)], 9, 9, &[1, 2, 3]))).encode()).unwrap();
+    let Task::Recover { survivors, .. } = &mut options.task else { panic!() };
+    survivors.push(file);
+    assert!(matches!(recover(&options), Err(RecoverError::Fenced { .. })));
+}
+
 /// Version 0.4 built the new directory under another name. The same command removes that
 /// directory, and ignores a fence whose target is missing. It does not remove foreign files.
 #[test]
