@@ -29,7 +29,7 @@ use super::probe::PROBE_NODE;
 use super::request;
 use super::snapshot_server::Transfer;
 use crate::frame::{Frame, FrameError, FrameReader, HEADER_BYTES, Kind, put_frame, take_envelope};
-use crate::hello::{Hello, Purpose, Refusal};
+use crate::hello::{Hello, Installation, Purpose, Refusal};
 use crate::stats::{Fault, RefusalCount};
 use crate::{CallerCertificate, Class};
 
@@ -171,8 +171,10 @@ pub(super) async fn accept_hello(
             return None;
         }
     };
-    if let Err(error) = answer_hello(stream, local.me, local.installation, Ok(version), limit).await
-    {
+    // A guest has proven nothing, and could test guesses of a secret against its fingerprint.
+    let is_guest = hello.identity.peer.node == super::GUEST_NODE;
+    let installation = if is_guest { Installation::UNKNOWN } else { local.installation };
+    if let Err(error) = answer_hello(stream, local.me, installation, Ok(version), limit).await {
         handshake_failed(local, from, &error);
         return None;
     }

@@ -20,8 +20,8 @@ impl TcpTransport {
     ///
     /// If a caller has a different fingerprint, this node first dials the member that the caller
     /// claims to be, and accepts the caller only if it finds the same fingerprints there. You can
-    /// therefore change a setting on one node at a time. Anyone who connects can see fingerprints,
-    /// so they prevent accidents but not attacks.
+    /// therefore change a setting on one node at a time. Any peer can see the fingerprints, so
+    /// they prevent accidents but not attacks. Guests don't see them.
     #[must_use]
     pub const fn with_installation(mut self, fingerprints: [u64; 2]) -> Self {
         self.installation = Installation(fingerprints);
@@ -50,6 +50,8 @@ mod tests {
 
     use super::*;
     use crate::hello::{Purpose, VersionRange};
+    use crate::tcp::GUEST_NODE;
+    use crate::tcp::handshake::client_handshake;
     use crate::{
         InboundHandler, Inbox, InboxLimits, PeerAddress, TcpConfig, Transport as _, TransportEvent,
     };
@@ -72,6 +74,27 @@ mod tests {
         transport
     }
 
+    fn hello(from: u64, fingerprints: [u64; 2]) -> Hello {
+        Hello {
+            versions: VersionRange::SPOKEN,
+            identity: identity(from),
+            to: identity(1).peer.node,
+            purpose: Purpose::Requests,
+            address: String::new(),
+            application_version: 0,
+            installation: Installation(fingerprints),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_guest_sees_no_fingerprints() {
+        let (one, guest) = (started(1, [5, 6]), hello(GUEST_NODE.get(), [5, 7]));
+        let mut stream = tokio::net::TcpStream::connect(one.local_addr().unwrap()).await.unwrap();
+        let limit = std::time::Duration::from_mins(1);
+        let welcome = client_handshake(&mut stream, &guest, limit).await.unwrap().unwrap();
+        assert_eq!(welcome.installation, Installation::UNKNOWN);
+    }
+
     #[tokio::test]
     async fn a_caller_with_other_secrets_is_heard_only_if_dialing_the_member_finds_them() {
         let (one, two) = (started(1, [5, 6]), started(2, [5, 7]));
@@ -80,18 +103,8 @@ mod tests {
         let local = one.running().unwrap();
         let peer = Arc::clone(&local.peers.read()[&node]);
         drop(peer.reached_installation.subscribe().wait_for(Option::is_some).await);
-        let is_heard = async |fingerprints| {
-            let hello = Hello {
-                versions: VersionRange::SPOKEN,
-                identity: identity(2),
-                to: identity(1).peer.node,
-                purpose: Purpose::Requests,
-                address: String::new(),
-                application_version: 0,
-                installation: Installation(fingerprints),
-            };
-            local.is_of_our_installation(&hello, &peer).await
-        };
+        let is_heard =
+            async |fingerprints| local.is_of_our_installation(&hello(2, fingerprints), &peer).await;
         assert!(is_heard([5, 7]).await, "the member has a new secret");
         assert!(is_heard([0, 6]).await && is_heard([0, 0]).await, "a missing setting is no other");
         assert_eq!(tokio::join!(is_heard([5, 8]), is_heard([4, 6])), (false, false));

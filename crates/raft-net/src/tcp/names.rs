@@ -9,12 +9,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType, getaddrinfo};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -176,6 +175,19 @@ fn is_unknown(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 
+/// Gives an error of the system's resolver the kind `NotFound` if the name has no address.
+///
+/// The standard library passes on only the resolver's text, so an unfamiliar text counts as an
+/// outage. So does a slow failure: with `hosts: dns myhostname` in `nsswitch.conf`, glibc reports
+/// that a name is unknown after the name server has timed out.
+fn classified(error: &io::Error, took: Duration) -> io::Error {
+    /// `EAI_NONAME` and `EAI_NODATA` in the words of glibc, musl, macOS, and the BSDs.
+    const UNKNOWN: [&str; 4] = ["not known", "does not resolve", "No address", "no usable address"];
+    let text = error.to_string();
+    let is_unknown = took < SLOW_TIME_MIN && UNKNOWN.iter().any(|words| text.contains(words));
+    io::Error::new(if is_unknown { io::ErrorKind::NotFound } else { io::ErrorKind::Other }, text)
+}
+
 /// Asks the resolver of the system, which may block for half a minute.
 fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
     #[cfg(test)]
@@ -184,13 +196,9 @@ fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
     }
     // The resolver takes an IPv6 address with the name of an interface, but not its brackets.
     let host = host.trim_matches(['[', ']']);
-    let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
-    let found = getaddrinfo(Some(host), None, Some(hints)).map_err(|error| {
-        let is_unknown = matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData);
-        let kind = if is_unknown { io::ErrorKind::NotFound } else { io::ErrorKind::Other };
-        io::Error::new(kind, error.to_string())
-    })?;
-    let found: Vec<_> = found.flatten().map(|info| info.sockaddr).collect();
+    let began = now();
+    let found = (host, 0).to_socket_addrs().map_err(|error| classified(&error, now() - began))?;
+    let found: Vec<_> = found.collect();
     if found.is_empty() {
         Err(io::Error::new(io::ErrorKind::NotFound, "the lookup returned no addresses"))
     } else {
@@ -329,6 +337,18 @@ mod tests {
         let during_outage = ask();
         drop(next_question().await);
         assert!(during_outage.await.is_err());
+    }
+
+    #[test]
+    fn only_a_prompt_denial_shows_that_a_name_is_unknown() {
+        let is_denied = |text, took| {
+            let error = io::Error::other(format!("failed to lookup address information: {text}"));
+            is_unknown(&classified(&error, took))
+        };
+        assert!(is_denied("Name or service not known", SHORT));
+        assert!(is_denied("Name does not resolve", SHORT));
+        assert!(!is_denied("Temporary failure in name resolution", SHORT));
+        assert!(!is_denied("Name or service not known", SLOW_TIME_MIN));
     }
 
     #[tokio::test]
