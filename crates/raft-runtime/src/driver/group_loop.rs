@@ -15,6 +15,7 @@ mod pause;
 mod permission;
 mod placement;
 mod publish;
+mod reads;
 mod snapshots;
 mod transfers;
 mod watch;
@@ -30,8 +31,8 @@ use std::time::Duration;
 
 use raft_core::{
     ApplyJob, Body, Deadline, DeadlineReason, Envelope, GroupId, Index, Message, NodeId, Notice,
-    Payload, Propose, ProposeError, RaftNode, ReadError, ReadMode, RefusedProposal, RoleName,
-    SnapshotError, SnapshotMeta, Status, Term, Ticket, Time, Violation,
+    Payload, Propose, ProposeError, RaftNode, ReadMode, RefusedProposal, RoleName, SnapshotError,
+    SnapshotMeta, Status, Term, Ticket, Time, Violation,
 };
 use raft_net::{Class, RefusalCode, Transport, TransportEvent};
 use raft_policy::gate::{Interest, Round};
@@ -56,7 +57,7 @@ use crate::error::{Halted, TransferError};
 use crate::shared::group_state::Shared;
 use crate::shared::input::{Input, Proposal, SnapshotAnswer, TransferAnswer, panic_message};
 use crate::shared::input_queue::{Batch, InputQueue};
-use crate::shared::pending::{Refusal, RequestResult, Response};
+use crate::shared::pending::{Refusal, RequestResult};
 use crate::telemetry::event_log::{self, Event};
 use crate::telemetry::stages::{self, Stages};
 
@@ -413,29 +414,6 @@ impl GroupLoop {
         }
     }
 
-    /// Starts one confirmation for all reads of the same consistency that arrived together.
-    fn begin_reads(&mut self, now: Time, mut readers: Vec<(ReadMode, Reader)>) {
-        while let Some((consistency, _)) = readers.first() {
-            let consistency = *consistency;
-            self.snapshot_manager.note_activity();
-            let (same_mode, later) = readers.into_iter().partition(|(c, _)| *c == consistency);
-            readers = later;
-            let same_mode: Vec<(ReadMode, Reader)> = same_mode;
-            let together = same_mode.into_iter().map(|(_, reader)| reader).collect();
-            if self.node.seems_removed() {
-                self.refuse_reads(together, &Refusal::Stopped { accepted: false });
-                continue;
-            }
-            let ticket = self.shared.tickets.draw();
-            match self.node.read(now, consistency, ticket) {
-                Ok(()) => {
-                    self.reads.insert(ticket, together);
-                }
-                Err(error) => self.end_reads(together, error),
-            }
-        }
-    }
-
     fn handle_room(&mut self, now: Time, has_room: bool) {
         self.node.handle_room(now, has_room);
         let what = if has_room { Event::DiskHasRoom } else { Event::DiskFull };
@@ -453,21 +431,6 @@ impl GroupLoop {
             self.node.capture(now);
             self.free_space_now();
         }
-    }
-
-    fn end_reads(&self, readers: Vec<Reader>, error: ReadError) {
-        let refusal = match error {
-            ReadError::NoLeader => Refusal::NoLeader,
-            ReadError::Overloaded { .. } => Refusal::Overloaded,
-            ReadError::LeaseDisabled => Refusal::LeaseDisabled,
-            ReadError::LeaderChanged | _ => Refusal::TryAgain,
-        };
-        self.refuse_reads(readers, &refusal);
-    }
-
-    fn refuse_reads(&self, readers: Vec<Reader>, refusal: &Refusal) {
-        let ended = readers.into_iter().map(|reader| (reader.ticket, Err(refusal.clone())));
-        self.shared.tickets.close(ended);
     }
 
     /// Executes the output of the core, as far as the receiving threads are ready.
@@ -630,25 +593,6 @@ impl GroupLoop {
             }
             Notice::PeerRefused { peer, reason } => self.log_refused_peer(peer, reason),
             Notice::Violation(violation) => log_violation(violation),
-        }
-    }
-
-    fn reads_ready(
-        &mut self,
-        ticket: Ticket,
-        index: Index,
-        age: Duration,
-        ended: &mut Vec<(Ticket, RequestResult)>,
-    ) {
-        let fresh_at = (!age.is_zero()).then(|| self.clock.now().before(age));
-        self.note_read_index(index);
-        let (index, applied) = (index.max(self.shared.readable_from), self.shared.applied());
-        for Reader { ticket, query } in self.reads.remove(&ticket).unwrap_or_default() {
-            if query == Query::Barrier && applied >= index {
-                ended.push((ticket, Ok(Response { age, ..Response::default() })));
-            } else {
-                self.application.submit(apply::Job::Read { index, ticket, query, fresh_at });
-            }
         }
     }
 
