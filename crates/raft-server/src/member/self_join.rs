@@ -24,8 +24,8 @@ use raft_api::prost::{self, Message};
 use raft_api::tonic::Status;
 use raft_runtime::start::CallerData;
 use raft_runtime::{
-    CallerCertificate, Change, ChangeRequest, ClusterId, EntryId, Identity, Membership, NodeId,
-    Promotion, Trouble, request_as_guest,
+    CallerCertificate, Change, ChangeRequest, ClusterId, Consistency, EntryId, Identity,
+    Membership, NodeId, Promotion, Trouble, request_as_guest,
 };
 use raft_service::backups::driver::PeerReport;
 use tokio::time::{Instant, sleep, timeout};
@@ -242,7 +242,7 @@ pub(crate) async fn ask_until_led(member: Arc<Member>) {
         sleep(ASK_INTERVAL).await;
         let (membership, troubles) = (member.raft.membership().await, member.raft.troubles());
         let is_listed = membership.members().contains_key(&member.raft.id());
-        if is_listed && member.raft.leader().is_some() {
+        if is_listed && member.raft.leader().is_some() && is_listed_now(&member).await {
             return member.raft.keep_running_if_removed(false);
         }
         if !seems_left_out(is_listed, &troubles) {
@@ -269,6 +269,14 @@ pub(crate) async fn ask_until_led(member: Arc<Member>) {
             tracing::warn!("this member is still asking to be added: {}", logged.join("; "));
         }
     }
+}
+
+/// Whether the current membership has this member. A leader also sends entries to a member that it
+/// has just removed, whose own membership is then out of date.
+async fn is_listed_now(member: &Member) -> bool {
+    let raft = &member.raft;
+    raft.barrier(Consistency::Linearizable).await.is_ok()
+        && raft.membership().await.members().contains_key(&raft.id())
 }
 
 /// Whether a member without a leader may have to be added, and has no trouble that forbids it.
