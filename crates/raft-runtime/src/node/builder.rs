@@ -335,8 +335,10 @@ impl Builder {
         }
         let mut recovered = recover(&opened, log, state, &config)?;
         // `raftd` is restored by an operator, and probes for the old cluster. An application may
-        // restore a backup whenever its disk is empty, so its nodes wait for all members.
-        if contents == Contents::Restored && settings.procedure.is_some() {
+        // restore a backup whenever its disk is empty, so its nodes wait for all members. So does a
+        // member that heals, which would take over a silent member's place without an operator.
+        let is_operated = settings.procedure.is_some() && config.healing.is_none();
+        if contents == Contents::Restored && is_operated {
             recovered.node.confirm_new_group();
         }
         let own_procedure = prepare_start(&mut settings, &recovered.node, self.check.take());
