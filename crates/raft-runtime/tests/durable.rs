@@ -102,7 +102,12 @@ async fn a_member_that_was_down_is_fed_from_the_disk_of_the_leader() {
         let directory = directories[usize::try_from(id).unwrap() - 1].path();
         start(&network, directory, config(id, 3)).unwrap()
     };
-    let nodes = [node(1), node(2)];
+    let [first, second, third] = [1, 2, 3].map(node);
+    fill(&third, 1).await;
+    third.shutdown().await;
+    let nodes = [first, second];
+    // The member that has left may have been the leader.
+    while nodes[0].propose("key0\0").await.is_err() {}
     fill(&nodes[0], 500).await;
     let late = node(3);
     check(&late, 500).await;

@@ -10,7 +10,7 @@ use raft_sim::{GroupsRun, run_groups, run_splits};
 #[test]
 fn groups_on_the_same_disks_do_no_harm_to_each_other() {
     let mut sum = GroupsRun::default();
-    for seed in 0..25 * thorough::times() {
+    for seed in 0..35 * thorough::times() {
         match run_groups(seed) {
             Ok(run) => sum += run,
             Err(what) => panic!("seed {seed}: {what}"),

@@ -53,7 +53,9 @@ async fn a_disk_keeps_its_ids_and_data_under_another_token() {
 /// the other.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_another_cluster_is_refused_by_its_peers() {
-    let mut ours = Cluster::prepare(Settings::default());
+    let mut ours = Cluster::with_members(3).await;
+    ours.client(0).write("ours", "0").await.unwrap();
+    ours.kill_all().await;
     // Alone in its cluster, with the address that members of ours dial for their third.
     let foreign = Cluster::prepare(Settings { members: 1, ..Settings::default() });
     let peer = ours.peer_url(2);
