@@ -121,7 +121,7 @@ pub const NEW_MEMBER_HEADER: &str = "raft-new-member-bin";
 pub const START_HEADER: &str = "raft-start-bin";
 
 /// The words with which a member of `raftd` refuses a call because its data is proven wrong. They
-/// follow `etcdserver: ` in an error with the code `Unavailable`, and mean that nothing was applied.
+/// follow `etcdserver: ` in an `Unavailable` error, and mean that nothing was applied.
 pub const NOT_SERVING: &str = "this member stopped serving";
 
 /// Returns whether a member has refused a call because its data is proven wrong.

@@ -81,7 +81,7 @@
 //! | `shared/serving.rs` | Support for limiting the cost of requests in `raftd` |
 //! | `values.rs`, `shared/files.rs` | Support for keeping large values in files in `raftd` |
 //! | `store/copy.rs` | Mirroring another store's revisions and leases |
-//! | `mvcc.rs`, `mvcc/*` | The multi-version map: index, history, gaps, reads, writes, and compaction |
+//! | `mvcc.rs`, `mvcc/*` | The multi-version map: index, history, reads, writes, and compaction |
 //! | `auth.rs`, `auth/*` | Users, roles, and permissions |
 //! | `lease.rs` | Leases |
 //! | `snapshot.rs`, `snapshot/*`, `digest.rs` | Snapshots, and the hash of the state |

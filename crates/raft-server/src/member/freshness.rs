@@ -187,8 +187,8 @@ impl Member {
         self.raft.blocking_trouble().or_else(own).map(|trouble| self.message(&trouble))
     }
 
-    /// Refuses to serve data that is proven wrong. The code is `Unavailable`, because etcd's clients
-    /// then continue at another member.
+    /// Refuses to serve data that is proven wrong. The code is `Unavailable`, because etcd's
+    /// clients then continue at another member.
     pub(crate) fn must_have_right_data(&self) -> Result<(), Status> {
         if self.raft.is_proven_wrong() {
             return Err(self.has_no_data());
