@@ -17,6 +17,7 @@ mod healing;
 mod hooked_disk;
 mod hosts;
 mod identity;
+mod leading;
 mod membership;
 mod placement;
 mod reclaim;

@@ -396,7 +396,7 @@ impl Raft {
     }
 
     /// Runs a task whenever this node is the leader, and cancels the task when the node loses
-    /// leadership. Returns when the node stops.
+    /// leadership or is [proven wrong](Self::is_proven_wrong). Returns when the node stops.
     ///
     /// Each time this node is elected, it first applies everything that earlier leaders
     /// acknowledged. Then it calls `task` with the new term. If the task finishes, it doesn't run
@@ -448,10 +448,17 @@ impl Raft {
             let is_over = |status: &Status| status.role != RoleName::Leader || status.term != term;
             let work = async {
                 let patient = self.with_timeout(NO_LIMIT);
-                while patient.barrier(Consistency::Linearizable).await.is_err() {
-                    sleep(self.node.timeouts.retry_interval).await;
+                loop {
+                    while patient.barrier(Consistency::Linearizable).await.is_err() {
+                        sleep(self.node.timeouts.retry_interval).await;
+                    }
+                    // A group whose log is proven wrong keeps its leader.
+                    tokio::select! {
+                        biased;
+                        _ = self.stops_serving() => {}
+                        () = task(term) => break,
+                    }
                 }
-                task(term).await;
             };
             tokio::select! {
                 biased;
