@@ -53,8 +53,8 @@ pub fn refusal(directory: &Path) -> Option<Refusal> {
     let address = fs::read_to_string(&file).unwrap_or_default();
     let place = if address.is_empty() { "a member's address" } else { &address };
     let sentence = format!(
-        "this member saw a recovered or restored cluster at {place}; join it with an empty data \
-         directory, or if it is permanently lost, delete {}",
+        "this member saw a recovered or restored cluster at {place}; if it replaced this one, join \
+         it with an empty data directory; if it is older or permanently lost, delete {}",
         file.display()
     );
     file.exists().then_some(Refusal { code: "replaced", sentence })
