@@ -44,8 +44,8 @@ async fn a_single_member_that_is_restored_again_waits_for_the_cluster_that_it_be
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_majority_of_restored_members_starts_without_the_rest() {
-    let mut cluster = Cluster::start(Settings { members: 3, spares: 0, ..settings(&[]) }).await;
+async fn without_auto_a_majority_of_restored_members_starts_without_the_rest() {
+    let mut cluster = Cluster::with_members(3).await;
     cluster.client(0).write("k", "v").await.unwrap();
     save(&cluster).await;
     cluster.kill(2).await;
