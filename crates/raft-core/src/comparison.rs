@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 
 use crate::{Membership, NodeId};
 
-/// The result of comparing this replica's state with those of the other members.
+/// The result of comparing this replica's state with the other members' states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Comparison {
@@ -35,7 +35,7 @@ pub enum Verdict {
 }
 
 impl Comparison {
-    /// Compares the hashes of `me` with those of the other members.
+    /// Compares the hashes of `me` with the other members' hashes.
     ///
     /// Each member has a list of hashes, oldest first. Each hash comes with a point in the log,
     /// such as an index, and only hashes of the same point are compared. A member without a hash

@@ -94,7 +94,7 @@ pub enum Trouble {
         /// A member of the original group.
         peer: NodeId,
     },
-    /// This replica has stopped serving, because its state differs from that of the majority. See
+    /// This replica has stopped serving, because its state differs from the majority's. See
     /// [`mark_state_wrong`](crate::RaftNode::mark_state_wrong).
     WrongState,
     /// This replica was removed from its group.

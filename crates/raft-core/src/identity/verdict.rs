@@ -29,7 +29,7 @@ pub(crate) struct Findings {
 /// a later fork stops the group again after a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Verdict {
-    /// The first index at which the log differs from that of the witness.
+    /// The first index at which the log differs from the witness's log.
     pub(super) fork: Index,
     /// Whether an operator has decided to keep the log.
     pub(super) is_accepted: bool,

@@ -176,7 +176,7 @@ impl RaftNode {
         self.state.server.is_stopped()
     }
 
-    /// Stops this replica because its state differs from that of the majority.
+    /// Stops this replica because its state differs from the majority's.
     ///
     /// The replica stores this fact. It still votes and replicates, but it
     /// [avoids leading](Self::avoid_leading).

@@ -2,7 +2,7 @@
 //!
 //! Suppose that a test cluster was cloned from the volumes of production, and has its own secrets.
 //! One of its pods is deleted, and a production pod gets the freed IP address. The clone's leader
-//! still calls that address, and its IDs are those of a production member.
+//! still calls that address, and it has the same IDs as a production member.
 //!
 //! Different secrets prove nothing by themselves, because the members of one cluster also differ
 //! while their secrets are being replaced. So a caller with other secrets is heard only if the node

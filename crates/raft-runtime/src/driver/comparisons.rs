@@ -1,4 +1,4 @@
-//! Takes fingerprints of the state, and compares them with those of the other members.
+//! Takes fingerprints of the state, and compares them with the other members' fingerprints.
 //!
 //! All members take them at the same entries: at powers of two while the log is young, and then
 //! where snapshots are due. A node whose fingerprints take long leaves out all but each second,
