@@ -54,6 +54,8 @@ pub(crate) enum Kind {
     Call = 12,
     /// Answers [`Kind::Call`].
     Reply = 13,
+    /// Asks the dialling node for a callback.
+    CallMe = 14,
 }
 
 impl Kind {
@@ -76,6 +78,7 @@ impl Kind {
             11 => Some(Self::Response),
             12 => Some(Self::Call),
             13 => Some(Self::Reply),
+            14 => Some(Self::CallMe),
             _ => None,
         }
     }

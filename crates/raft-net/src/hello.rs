@@ -8,6 +8,7 @@
 //!   not know the current leader yet (§6).
 
 use std::fmt;
+use std::net::SocketAddr;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raft_core::codec::{CodecError, Reader, put_varint};
@@ -27,7 +28,7 @@ pub struct VersionRange {
 impl VersionRange {
     /// The versions that this code supports.
     ///
-    /// Both have the same frames. Releases up to 0.4 offer only version 1, so a release that can't
+    /// Version 2 adds callbacks. Releases up to 0.4 offer only version 1, so a release that can't
     /// run next to them refuses them by raising `min`.
     pub const SPOKEN: Self = Self { min: 1, max: 2 };
 
@@ -64,6 +65,8 @@ pub(crate) struct Hello {
     /// The version of its application; 0 if it announces none.
     pub(crate) application_version: u32,
     pub(crate) installation: Installation,
+    /// The addresses of its listeners. Empty if it makes no callbacks (`tcp/callback.rs`).
+    pub(crate) listening: Vec<SocketAddr>,
 }
 
 /// The fingerprints of the settings that tell one installation from another. Zero stands for a
@@ -80,9 +83,7 @@ impl Installation {
     }
 
     fn encode(self, out: &mut BytesMut) {
-        if self != Self::UNKNOWN {
-            self.0.into_iter().for_each(|fingerprint| put_varint(out, fingerprint));
-        }
+        self.0.into_iter().for_each(|fingerprint| put_varint(out, fingerprint));
     }
 
     fn decode(reader: &mut Reader) -> Result<Self, CodecError> {
@@ -95,6 +96,9 @@ impl Installation {
 
 const APPLICATION_VERSION: &str = "version of the application";
 
+/// A hello lists at most this many listeners, which keeps it within the limit of a handshake frame.
+const LISTENING_MAX: usize = 6;
+
 /// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
@@ -104,6 +108,8 @@ pub(crate) enum Purpose {
     Chunks,
     /// The dialling node sends one request of its host.
     Requests,
+    /// The accepting node has asked for this connection, and continues with a hello of its own.
+    Callback,
 }
 
 impl Purpose {
@@ -113,6 +119,7 @@ impl Purpose {
             Self::Messages(Class::Bulk) => 1,
             Self::Chunks => 2,
             Self::Requests => 3,
+            Self::Callback => 4,
         }
     }
 
@@ -122,6 +129,7 @@ impl Purpose {
             1 => Some(Self::Messages(Class::Bulk)),
             2 => Some(Self::Chunks),
             3 => Some(Self::Requests),
+            4 => Some(Self::Callback),
             _ => None,
         }
     }
@@ -148,6 +156,8 @@ impl Hello {
         put_text(&self.address, out);
         put_varint(out, self.application_version.into());
         self.installation.encode(out);
+        let listening = self.listening.iter().take(LISTENING_MAX).map(SocketAddr::to_string);
+        put_text(&listening.collect::<Vec<_>>().join(" "), out);
     }
 
     /// Decodes the body of the frame. Additional bytes are ignored: they belong to later versions.
@@ -165,7 +175,21 @@ impl Hello {
             .map_err(|_| CodecError::Invalid(APPLICATION_VERSION, application))?;
         let versions = VersionRange { min, max };
         let installation = Installation::decode(&mut reader)?;
-        Ok(Self { versions, identity, to, purpose, address, application_version, installation })
+        let listening = match reader.remaining() {
+            0 => String::new(),
+            _ => take_text(&mut reader, "listeners")?,
+        };
+        let listening = listening.split(' ').filter_map(|address| address.parse().ok()).collect();
+        Ok(Self {
+            versions,
+            identity,
+            to,
+            purpose,
+            address,
+            application_version,
+            installation,
+            listening,
+        })
     }
 }
 
@@ -399,7 +423,16 @@ mod tests {
         let purpose = Purpose::Messages(Class::Bulk);
         let versions = VersionRange::SPOKEN;
         let installation = Installation::UNKNOWN;
-        Hello { versions, identity, to, purpose, address, application_version: 300, installation }
+        Hello {
+            versions,
+            identity,
+            to,
+            purpose,
+            address,
+            application_version: 300,
+            installation,
+            listening: Vec::new(),
+        }
     }
 
     fn bytes(encode: impl FnOnce(&mut BytesMut)) -> Bytes {
@@ -417,13 +450,17 @@ mod tests {
         let fetching = Hello { purpose: Purpose::Chunks, ..hello() };
         assert_eq!(Hello::decode(bytes(|out| fetching.encode(out))), Ok(fetching));
         let installation = Installation([u64::MAX, 0]);
-        let newest = Hello { installation, ..hello() };
+        let listening = ["0.0.0.0:1", "[::1]:2"].map(|at| at.parse().unwrap()).to_vec();
+        let newest = Hello { installation, listening, ..hello() };
         let longer = bytes(|out| {
             newest.encode(out);
             out.put_slice(b"later");
         });
         assert_eq!(Hello::decode(longer), Ok(newest));
-        for len in 0..whole.len() {
+        // Release 0.4 sends neither the two fingerprints nor the listeners.
+        let shortest = whole.slice(..whole.len() - 3);
+        assert_eq!(Hello::decode(shortest.clone()), Ok(hello()));
+        for len in 0..shortest.len() {
             assert!(Hello::decode(whole.slice(..len)).is_err(), "{len} bytes");
         }
         let welcome = Welcome { version: 1, identity: identity(2), installation };

@@ -10,13 +10,15 @@
 //!      └► queue bulk ────► writer ═══ bulk ════► reader ─► inbox, while below its limit
 //! ```
 //!
-//! Snapshots are fetched on separate connections, so they do not delay messages.
+//! Snapshots are fetched on separate connections, so they do not delay messages. If a node can't be
+//! dialed, it's asked to open these connections itself (`callback.rs`).
 //!
 //! The format is described in `docs/internals/wire-format.md`.
 
 mod acceptor;
 mod addresses;
 mod backoff;
+mod callback;
 mod callers;
 mod dial;
 mod failures;
@@ -371,6 +373,7 @@ impl Transport for TcpTransport {
         let local = LocalNode::new(me, inbox, self.config.clone(), address, runtime);
         let (others, guest_handler) = (self.others.clone(), Arc::clone(&self.guest_handler));
         let (hooks, installation) = (self.hooks.clone(), self.installation);
+        let local = LocalNode { listening: listeners.addresses().collect(), ..local };
         let local =
             Arc::new(LocalNode { guest_handler, security, others, hooks, installation, ..local });
         // The peer list is set before the first connection is accepted, because it decides which
@@ -563,6 +566,8 @@ struct LocalNode {
     inbox: Inbox,
     config: TcpConfig,
     address: SocketAddr,
+    /// The addresses of all listeners.
+    listening: Vec<SocketAddr>,
     /// The configured address for other nodes; empty if there is none.
     advertised: String,
     application_version: AtomicU32,
@@ -575,6 +580,7 @@ struct LocalNode {
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// For each node, a channel that closes when its last dialling task has ended.
     dials: Mutex<BTreeMap<NodeId, oneshot::Receiver<Infallible>>>,
+    handshakes: Arc<Semaphore>,
     acceptor_stats: Mutex<AcceptorStats>,
     warnings: WarnLimiter,
     snapshot_server: SnapshotServer,
@@ -619,6 +625,7 @@ impl LocalNode {
             inbox,
             config,
             address,
+            listening: Vec::new(),
             advertised,
             application_version: AtomicU32::new(0),
             measures_round_trips: AtomicBool::new(false),
@@ -628,6 +635,7 @@ impl LocalNode {
             peer_list: RwLock::default(),
             peers: RwLock::default(),
             dials: Mutex::default(),
+            handshakes: Arc::new(Semaphore::new(acceptor::HANDSHAKES_MAX)),
             acceptor_stats: Mutex::default(),
             warnings: WarnLimiter::default(),
             snapshot_server,

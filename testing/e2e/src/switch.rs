@@ -96,6 +96,14 @@ impl Switch {
         self.send_to(from, to, "02:00:00:00:00:00");
     }
 
+    /// Drops what one member sends to a TCP port of another, as a firewall would. This outlasts
+    /// [`heal`](Self::heal).
+    pub fn block_port(&self, from: usize, to: usize, port: u16) {
+        let address = Self::address(to);
+        self.places[from]
+            .ip(&format!("rule add to {address} ipproto tcp dport {port} blackhole\n"));
+    }
+
     /// Disconnects a member from the switch. Its network interface loses its carrier.
     pub fn unplug(&self, member: usize) {
         self.middle.ip(&format!("link set dev {} down\n", port(member)));

@@ -17,16 +17,18 @@ use raft_core::codec::CodecError;
 use raft_core::{Envelope, NodeId, Peer as Sender};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
 use super::LocalNode;
+use super::callback::{Callbacks, Origin};
 use super::handshake::{HandshakeError, answer_hello, read_hello, write};
 use super::listeners::Listeners;
 use super::peer::Peer;
 use super::probe::PROBE_NODE;
 use super::request;
+use super::security::Socket;
 use super::snapshot_server::Transfer;
 use crate::frame::{Frame, FrameError, FrameReader, HEADER_BYTES, Kind, put_frame, take_envelope};
 use crate::hello::{Hello, Installation, Purpose, Refusal};
@@ -34,7 +36,7 @@ use crate::stats::{Fault, RefusalCount};
 use crate::{CallerCertificate, Class};
 
 /// Maximum number of concurrent handshakes; further connections wait in the kernel's backlog.
-const HANDSHAKES_MAX: usize = 128;
+pub(super) const HANDSHAKES_MAX: usize = 128;
 
 /// Delay after a failed `accept`, for example because of too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -44,9 +46,8 @@ const REFUSED_MAX: usize = 64;
 
 /// Accepts connections until the transport stops.
 pub(super) async fn accept(local: Arc<LocalNode>, mut listeners: Listeners) {
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     loop {
-        let permit = Arc::clone(&handshakes).acquire_owned().await;
+        let permit = Arc::clone(&local.handshakes).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         match listeners.accept().await {
             Ok((stream, from)) => {
@@ -79,24 +80,42 @@ async fn handshake(
     };
     let certificate = local.security.caller(&stream).await;
     let accepted = accept_hello(&local, &mut stream, from, certificate.as_ref()).await;
-    let Some((hello, version, peer)) = accepted else { return };
+    let Some(accepted) = accepted else { return };
+    serve(local, stream, accepted, Caller { source: Some(from), certificate }, permit).await;
+}
+
+/// What a connection shows of the node that has dialed it. A callback of our own shows nothing.
+pub(super) struct Caller {
+    pub(super) source: Option<SocketAddr>,
+    pub(super) certificate: Option<CallerCertificate>,
+}
+
+/// Uses a connection for the purpose in its hello, which has been accepted.
+pub(super) async fn serve(
+    local: Arc<LocalNode>,
+    stream: Socket,
+    (hello, version, peer): (Hello, u8, Arc<Peer>),
+    Caller { source, certificate }: Caller,
+    permit: OwnedSemaphorePermit,
+) {
     connected(&local, &hello, &peer);
     // The caller has our response by now, so two nodes can check each other at the same time.
     if !local.is_of_our_installation(&hello, &peer).await {
         let (me, node) = (local.me.peer.node, peer.node);
+        let from = source.map_or_else(|| hello.address.clone(), |source| source.to_string());
         return local.warnings.warn(format_args!(
             "{me} ignores a caller at {from} that claims to be {node}: it has another cluster \
              token or join secret, and doesn't respond at the address of {node}"
         ));
     }
 
-    let sender = hello.identity.peer;
+    let (sender, origin) = (hello.identity.peer, source.map(|source| Origin::new(source, &hello)));
     let class = match hello.purpose {
         Purpose::Messages(class) => class,
         Purpose::Chunks => {
             #[cfg(target_os = "linux")]
             if let Err(error) = super::send_buffer::enlarge(&stream) {
-                tracing::debug!("cannot enlarge the send buffer for {from}: {error}");
+                tracing::debug!("cannot enlarge the send buffer for {sender}: {error}");
             }
             let (requests, responses) = stream.into_split();
             let transfer = Transfer { local, peer, sender, version };
@@ -108,6 +127,12 @@ async fn handshake(
             return request::serve(&local, sender.node, certificate, requests, responses, version)
                 .await;
         }
+        Purpose::Callback => {
+            if let Some((callbacks, origin)) = peer.callbacks().zip(origin) {
+                callbacks.deliver(&origin, stream);
+            }
+            return;
+        }
     };
     let (reads, responses) = stream.into_split();
     let Some(reads) = first_use(&local, &peer, reads).await else { return };
@@ -115,7 +140,10 @@ async fn handshake(
     let frames = FrameReader::new(reads, version, local.config.frame_bytes_max);
     peer.start_reader(class, sender.incarnation, |generation| {
         let (own, peer) = (Arc::clone(&local), Arc::clone(&peer));
-        let connection = InboundConnection { local: own, peer, class, sender, generation };
+        let callbacks = origin.filter(|_| class == Class::Control).map(Callbacks::new);
+        let callbacks = callbacks.map(Arc::new).inspect(|callbacks| peer.set_callbacks(callbacks));
+        let connection =
+            InboundConnection { local: own, peer, class, sender, generation, callbacks };
         local.spawn(connection.run(frames, responses, version))
     });
 }
@@ -234,6 +262,7 @@ pub(super) struct InboundConnection {
     pub(super) sender: Sender,
     /// The sequence number among connections of this class.
     pub(super) generation: u64,
+    pub(super) callbacks: Option<Arc<Callbacks>>,
 }
 
 /// The reason why an inbound connection was closed.
@@ -326,6 +355,9 @@ impl InboundConnection {
             if let Err(reason) = self.take(frames, &mut pongs, version) {
                 return reason;
             }
+            if let Some(callbacks) = &self.callbacks {
+                callbacks.put_requests(&mut pongs, version);
+            }
             if pongs.is_empty() {
                 continue;
             }
@@ -373,7 +405,8 @@ impl InboundConnection {
                 | Kind::Request
                 | Kind::Response
                 | Kind::Call
-                | Kind::Reply => {
+                | Kind::Reply
+                | Kind::CallMe => {
                     break Err(InboundClosed::Frame(FrameError::misplaced(frame.kind)));
                 }
             }

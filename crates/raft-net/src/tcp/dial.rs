@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +15,6 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use super::LocalNode;
 use super::backoff::Backoff;
 use super::handshake::{HandshakeError, client_handshake};
 use super::names::{LOOKUP_TIME_MAX, resolve};
@@ -22,6 +22,7 @@ use super::peer::{DialAddress, PacketSize, Peer};
 use super::rpc::{Calls, Connection};
 use super::security::{Socket, TransportSecurity};
 use super::writer::{ConnectionPair, OutboundClosed, carry};
+use super::{LocalNode, callback};
 use crate::hello::{Hello, Purpose, Refusal, RefusalCode, VersionRange, Welcome};
 use crate::stats::{Fault, RefusalCount};
 use crate::{Class, TransportEvent};
@@ -51,7 +52,7 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
         }
         let attempt = tokio::select! {
             _ = dial_address.changed() => None,
-            attempt = connect_pair(&local, &peer, address) => Some(attempt),
+            attempt = reach(&local, &peer, address) => Some(attempt),
         };
         match attempt {
             None => {
@@ -139,19 +140,53 @@ impl DialError {
     }
 }
 
+/// Who opens a connection that this node needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    /// This node.
+    Dial,
+    /// The other node, at our request.
+    Callback,
+}
+
+/// Dials a node, and asks it to call back if nobody responds. A callback takes more round trips,
+/// so dialing wins the race whenever both work.
+async fn reach(local: &LocalNode, peer: &Peer, address: &str) -> Result<ConnectionPair, DialError> {
+    let mut dialed = pin!(connect_pair(local, peer, address, Route::Dial));
+    let called_back = connect_pair(local, peer, address, Route::Callback);
+    let pair = match timeout(HEAD_START, &mut dialed).await {
+        Ok(Err(error @ DialError::Connect(_))) => called_back.await.map_err(|_| error)?,
+        Ok(dialed) => dialed?,
+        Err(_) => tokio::select! {
+            biased;
+            dialed = dialed => dialed?,
+            Ok(pair) = called_back => pair,
+        },
+    };
+    if pair.route == Route::Callback {
+        let (me, node) = (local.me.peer.node, peer.node);
+        warn!(
+            "{me} cannot dial {node} at {address}, and uses connections that {node} opens \
+             instead: check for a firewall in front of that port"
+        );
+    }
+    Ok(pair)
+}
+
 async fn connect_pair(
     local: &LocalNode,
     peer: &Peer,
     address: &str,
+    route: Route,
 ) -> Result<ConnectionPair, DialError> {
     let (control, bulk) = tokio::try_join!(
-        connect_for(local, peer, address, Purpose::Messages(Class::Control)),
-        connect_for(local, peer, address, Purpose::Messages(Class::Bulk)),
+        connect_by_route(local, peer, address, Purpose::Messages(Class::Control), route),
+        connect_by_route(local, peer, address, Purpose::Messages(Class::Bulk), route),
     )?;
     if control.1 != bulk.1 {
         return Err(DialError::TwoNodes(control.1.identity, bulk.1.identity));
     }
-    Ok(ConnectionPair { control: control.0, bulk: bulk.0, welcome: control.1 })
+    Ok(ConnectionPair { control: control.0, bulk: bulk.0, welcome: control.1, route })
 }
 
 /// Opens one connection to a node, with a successful handshake.
@@ -160,6 +195,17 @@ pub(super) async fn connect_for(
     peer: &Peer,
     address: &str,
     purpose: Purpose,
+) -> Result<(Connection, Welcome), DialError> {
+    let route = *peer.route.lock();
+    connect_by_route(local, peer, address, purpose, route).await
+}
+
+pub(super) async fn connect_by_route(
+    local: &LocalNode,
+    peer: &Peer,
+    address: &str,
+    purpose: Purpose,
+    route: Route,
 ) -> Result<(Connection, Welcome), DialError> {
     let (to, packets) = (peer.node, peer.packet_size());
     let hello = Hello {
@@ -170,8 +216,14 @@ pub(super) async fn connect_for(
         address: local.announced().await,
         application_version: local.application_version.load(Ordering::Relaxed),
         installation: local.installation,
+        listening: local.listening.clone(),
     };
     let limit = local.config.handshake_time_max;
+    if route == Route::Callback {
+        let stream = callback::request(peer, address, limit).await?;
+        let (stream, welcome) = introduce(stream, &hello, limit).await?;
+        return Ok((Connection::Socket(stream), welcome));
+    }
     if let Some(client) = &local.client {
         let (calls, welcome) = Calls::open(client, address, hello, limit).await?;
         return Ok((Connection::Calls(calls), welcome));
@@ -197,7 +249,14 @@ pub(super) async fn connect_by(
     hello: &Hello,
     limit: Duration,
 ) -> Result<(Socket, Welcome), DialError> {
-    let mut stream = open(security, address, packets, limit).await?;
+    introduce(open(security, address, packets, limit).await?, hello, limit).await
+}
+
+async fn introduce(
+    mut stream: Socket,
+    hello: &Hello,
+    limit: Duration,
+) -> Result<(Socket, Welcome), DialError> {
     match client_handshake(&mut stream, hello, limit).await {
         Ok(Ok(welcome)) => Ok((stream, welcome)),
         Ok(Err(refusal)) => Err(DialError::Refused(refusal)),
@@ -258,8 +317,9 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     connect_any(resolve(address, LOOKUP_TIME_MAX).await?, PacketSize::Large).await
 }
 
-/// The head start of an address over the next one of the same name (RFC 8305 §5).
-const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+/// The head start of one way to connect over the next, such as another address of the same name
+/// (RFC 8305 §5).
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Connects to the first address that accepts. The attempts overlap, so that an address that drops
 /// packets does not use up the time limit.
@@ -271,7 +331,7 @@ async fn connect_any(addresses: Vec<SocketAddr>, packets: PacketSize) -> io::Res
         }
         let ended = tokio::select! {
             ended = attempts.join_next() => ended.expect("a resolved name has an address")?,
-            () = sleep(NEXT_ADDRESS_DELAY), if waiting.len() > 0 => continue,
+            () = sleep(HEAD_START), if waiting.len() > 0 => continue,
         };
         if ended.is_ok() || waiting.len() + attempts.len() == 0 {
             return ended;

@@ -72,7 +72,7 @@ pub async fn accept(me: Identity, bytes: &[u8]) -> Heard {
             let frames = FrameReader::new(stream, version, config.frame_bytes_max);
             heard.messages = receive_messages(me, &hello, class, frames, version).await;
         }
-        Purpose::Requests => {}
+        Purpose::Requests | Purpose::Callback => {}
         Purpose::Chunks => {
             let mut requests = FrameReader::new(stream, version, REQUEST_BYTES_MAX);
             while next_request(&mut requests).await.is_ok() {
@@ -98,7 +98,7 @@ async fn receive_messages(
     let local = Arc::new(LocalNode::new(me, inbox, config, address, Handle::current()));
     peer.note_hello(hello);
     // There is no newer connection that could replace this one.
-    InboundConnection { local, peer, class, sender, generation: 0 }
+    InboundConnection { local, peer, class, sender, generation: 0, callbacks: None }
         .read(&mut frames, &mut sink(), version)
         .await;
     core::mem::take(&mut *host.0.lock())
@@ -110,8 +110,16 @@ pub async fn dial(me: Identity, to: NodeId, purpose: u8, bytes: &[u8]) -> Heard 
     let purpose = Purpose::from_byte(purpose % 3).expect("there are three");
     let (versions, address) = (VersionRange::SPOKEN, String::new());
     let (application_version, installation) = (0, Installation::UNKNOWN);
-    let hello =
-        Hello { versions, identity: me, to, purpose, address, application_version, installation };
+    let hello = Hello {
+        versions,
+        identity: me,
+        to,
+        purpose,
+        address,
+        application_version,
+        installation,
+        listening: Vec::new(),
+    };
     let mut stream = join(bytes, sink());
     let limit = config.handshake_time_max;
     let Ok(Ok(welcome)) = client_handshake(&mut stream, &hello, limit).await else { return heard };
@@ -121,9 +129,9 @@ pub async fn dial(me: Identity, to: NodeId, purpose: u8, bytes: &[u8]) -> Heard 
         Purpose::Messages(class) => {
             let pongs = FrameReader::new(answers, welcome.version, RESPONSE_BYTES_MAX);
             let peer = Arc::new(Peer::new(to, &config));
-            read_pongs(peer, class, now(), pongs, None).await;
+            read_pongs(peer, class, now(), pongs, None, || {}).await;
         }
-        Purpose::Requests => {}
+        Purpose::Requests | Purpose::Callback => {}
         Purpose::Chunks => {
             let most = bytes_max(1) + RESPONSE_BYTES_MAX;
             let mut answers = FrameReader::new(answers, welcome.version, most);

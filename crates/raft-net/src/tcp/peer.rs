@@ -1,6 +1,7 @@
 //! The state of a peer: its address, queues and counters.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -9,6 +10,8 @@ use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use super::callback::Callbacks;
+use super::dial::Route;
 use super::failures::Failures;
 use super::queue::Queue;
 use super::rpc::RequestNumber;
@@ -39,6 +42,10 @@ pub(super) struct Peer {
     state: Mutex<PeerState>,
     counters: Mutex<PeerStats>,
     failures: Mutex<Failures>,
+    /// How our message connections came about. Other connections take the same route.
+    pub(super) route: Mutex<Route>,
+    /// Belongs to the node's control connection to us.
+    callbacks: Mutex<Weak<Callbacks>>,
 }
 
 /// The TCP segment size of a connection.
@@ -108,7 +115,18 @@ impl Peer {
             state: Mutex::default(),
             counters: Mutex::default(),
             failures: Mutex::default(),
+            route: Mutex::new(Route::Dial),
+            callbacks: Mutex::default(),
         }
+    }
+
+    /// The way to ask the node for callbacks, while it has a connection to us that it has dialed.
+    pub(super) fn callbacks(&self) -> Option<Arc<Callbacks>> {
+        self.callbacks.lock().upgrade()
+    }
+
+    pub(super) fn set_callbacks(&self, callbacks: &Arc<Callbacks>) {
+        *self.callbacks.lock() = Arc::downgrade(callbacks);
     }
 
     /// The TCP segment size for connections to it.
@@ -377,6 +395,7 @@ mod tests {
             address: address.to_owned(),
             application_version: 0,
             installation: Installation::UNKNOWN,
+            listening: Vec::new(),
         }
     }
 

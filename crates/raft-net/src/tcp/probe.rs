@@ -175,6 +175,7 @@ async fn send_probe(
         address: String::new(),
         application_version: 0,
         installation: Installation::UNKNOWN,
+        listening: Vec::new(),
     };
     let answered = within(limit, handshake::exchange_hello(&mut stream, &hello));
     answered.await.map_err(DialError::Handshake)

@@ -251,6 +251,7 @@ async fn respond(local: &Arc<LocalNode>, mut request: &[u8], answer: &mut Vec<u8
         Purpose::Requests => {
             return request::serve(&local, sender.node, None, rest, answer, version).await;
         }
+        Purpose::Callback => return,
     };
     let number = RequestNumber(u64::from_le_bytes(*number));
     if !peer.begin_request(class, number) {
@@ -264,7 +265,8 @@ async fn respond(local: &Arc<LocalNode>, mut request: &[u8], answer: &mut Vec<u8
     }
     let mut frames = FrameReader::new(rest, version, local.config.frame_bytes_max);
     let mut dial_address = peer.dial_address.subscribe();
-    let connection = InboundConnection { local, peer, class, sender, generation: number.0 };
+    let connection =
+        InboundConnection { local, peer, class, sender, generation: number.0, callbacks: None };
     let reason = tokio::select! {
         // The messages of a removed node are dropped, also if its request was waiting for the
         // inbox.

@@ -16,11 +16,12 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::info;
 
+use super::dial::Route;
 use super::failures::Failures;
 use super::handshake::write;
 use super::peer::{DialAddress, Peer};
 use super::rpc::Connection;
-use super::{LocalNode, now};
+use super::{LocalNode, callback, now};
 use crate::frame::{FrameError, FrameReader, Kind, put_envelope, put_frame};
 use crate::hello::Welcome;
 use crate::{Class, TransportEvent};
@@ -34,7 +35,7 @@ const WRITE_BYTES: u64 = 256 << 10;
 /// Without a response, the next connection uses a smaller segment size.
 const PACKET_BYTES: u64 = 9 << 10;
 
-/// Maximum body of a pong, the only frame that is received on an outbound connection.
+/// Maximum body of a pong, the largest frame that is received on an outbound connection.
 const PONG_BYTES_MAX: u64 = 64;
 
 /// Two connections to one node, after successful handshakes.
@@ -42,6 +43,7 @@ pub(super) struct ConnectionPair {
     pub(super) control: Connection,
     pub(super) bulk: Connection,
     pub(super) welcome: Welcome,
+    pub(super) route: Route,
 }
 
 /// The reason why a pair of connections was closed.
@@ -85,6 +87,7 @@ pub(super) async fn carry(
 ) -> OutboundClosed {
     let Welcome { identity, version, installation } = pair.welcome;
     peer.reached_installation.send_replace(Some(installation));
+    *peer.route.lock() = pair.route;
     *peer.failures() = Failures::default();
     {
         let mut counters = peer.counters();
@@ -110,7 +113,9 @@ pub(super) async fn carry(
         tasks.spawn(writer.run(began, sink));
         let pongs = FrameReader::new(reads, version, PONG_BYTES_MAX);
         let silence_max = (class == Class::Control).then_some(local.config.silence_max);
-        tasks.spawn(read_pongs(Arc::clone(peer), class, began, pongs, silence_max));
+        let (own, asker) = (Arc::clone(local), Arc::clone(peer));
+        let call_back = move || callback::place(&own, &asker);
+        tasks.spawn(read_pongs(Arc::clone(peer), class, began, pongs, silence_max, call_back));
     }
     let why = tokio::select! {
         _ = dial_address.changed() => OutboundClosed::Moved,
@@ -127,6 +132,7 @@ pub(super) async fn carry(
     // next pair.
     tasks.shutdown().await;
     peer.reached_installation.send_replace(None);
+    *peer.route.lock() = Route::Dial;
     why
 }
 
@@ -214,13 +220,14 @@ impl Writer {
     }
 }
 
-/// Reads pongs until the connection fails.
+/// Reads pongs and requests for callbacks until the connection fails.
 pub(super) async fn read_pongs(
     peer: Arc<Peer>,
     class: Class,
     began: Instant,
     mut pongs: FrameReader<impl AsyncRead + Unpin>,
     silence_max: Option<Duration>,
+    call_back: impl Fn(),
 ) -> OutboundClosed {
     let mut is_answered = false;
     loop {
@@ -241,6 +248,10 @@ pub(super) async fn read_pongs(
                 Ok(None) => break,
                 Err(error) => return OutboundClosed::Frame(error),
             };
+            if frame.kind == Kind::CallMe {
+                call_back();
+                continue;
+            }
             if frame.kind != Kind::Pong {
                 return OutboundClosed::Frame(FrameError::misplaced(frame.kind));
             }

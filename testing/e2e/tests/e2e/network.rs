@@ -131,6 +131,21 @@ async fn a_leader_whose_frames_are_lost_is_replaced() {
     scenario.heal_and_check(Some(alone)).await;
 }
 
+/// A firewall blocks the peer port of the leader, which can still dial the others. It goes on
+/// serving its own clients.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_nobody_can_dial_serves_its_clients() {
+    let Some(scenario) = Scenario::start(Role::Leader).await else { return };
+    let (cluster, faulty) = (&scenario.cluster, scenario.faulty);
+    for other in scenario.others {
+        scenario.switch.block_port(other, faulty, cluster.ports().peer(faulty));
+    }
+    let own = Load::start("own", &[cluster.url(faulty)], 4, VALUE_BYTES);
+    own.progress(PROGRESS).await;
+    let own = own.stop().await;
+    scenario.heal_and_check(Some(own)).await;
+}
+
 /// The cable of the first leader has a loose contact: the cluster serves in every state of it, and
 /// nothing is lost.
 #[tokio::test(flavor = "multi_thread")]
