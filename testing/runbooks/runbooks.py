@@ -49,7 +49,7 @@ class Step:
 
 
 def read_manual(pages: Path) -> dict[str, list[Step]]:
-    """The steps of each section that has any, by its link, such as `tls.md#revoke-a-certificate`."""
+    """The steps of each section that has any, by its link, such as `members.md#add-members`."""
     sections: dict[str, list[Step]] = {}
     for page in sorted(pages.glob("*/*.md")):
         text, link = page.read_text(encoding="utf-8"), page.name
@@ -253,15 +253,16 @@ def members(site: Site) -> None:
     site.follow("members.md#remove-members")
     site.verify_service(THREE)
     site.follow("tls.md#issue-a-client-certificate")
-    site.follow("tls.md#revoke-a-certificate")
+    site.follow("certificates.md#revoke-a-certificate")
     site.verify_service(THREE)
-    site.follow("members.md#shrink-to-one-member")
+    # The page also allows shrinking to one member, if the others are still running.
+    site.run("n1", "raftctl member remove n3; raftctl member remove n2")
     site.verify_service("n1")
 
 
 def restore(site: Site) -> None:
     found(site)
-    site.follow("backup.md#save-a-snapshot")
+    site.follow("save-snapshot.md#save-a-snapshot")
     site.run("n1", "raftctl del test/ --prefix; raftctl put test/later unwanted")
     site.follow("restore.md#restore-the-cluster", without="ETCD_BACKUP_URL")
     site.follow("restore.md#verify-the-result")
@@ -273,7 +274,7 @@ def restore(site: Site) -> None:
     site.run("n1", "raftctl del test/ --prefix")
     eventually(lambda: site.run("n1", "raftctl backup list /mnt/backups/*/* | grep 'to 101,'"))
     site.follow("backup.md#verify-your-backups")
-    site.follow("restore.md#choose-a-point-to-restore")
+    site.follow("restore-point.md#choose-a-point-to-restore")
     site.follow("restore.md#restore-the-cluster", without="backup.db")
     site.follow("restore.md#verify-the-result")
     site.verify_service(THREE)
@@ -301,7 +302,7 @@ def tls(site: Site) -> None:
         rm /etc/profile.d/raftctl.sh
         systemctl enable --now --no-block raftd""")
     site.verify_service(THREE)
-    site.follow("tls.md#enable-tls-on-a-running-cluster")
+    site.follow("enable-tls.md#enable-tls-on-a-running-cluster")
     site.verify_service(THREE)
     site.follow("tls.md#issue-member-certificates")
     eventually(lambda: site.run(THREE, """curl -s --cacert $RAFTCTL_CACERT --cert $RAFTCTL_CERT \

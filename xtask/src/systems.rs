@@ -1,6 +1,8 @@
 //! The other systems: what compiles for them, and what runs under an emulator.
 //!
-//! `docs/server/sizing.md` says what this proves. No emulator shows that a disk is durable.
+//! `docs/server/sizing.md` says what this proves. The emulated tests cover the library's storage,
+//! file formats, clusters, and clients. On arm64, they also start `raftd` on the data of each
+//! release. No emulator shows that a disk is durable.
 
 use std::error::Error;
 use std::fs;

@@ -13,14 +13,15 @@ from common import REPOSITORY, Json, eventually, require, run
 from kubelet import Kubelet, Pod
 from load import Access, Client, Load
 
-MANUAL = REPOSITORY / "docs/server/kubernetes.md"
+PAGES = sorted((REPOSITORY / "docs/server").glob("kubernetes*.md"))
 
 
 def read_manual() -> dict[str, str]:
     """The `sh` blocks of each section that has any, as one script."""
     scripts: dict[str, str] = {}
     section = ""
-    for part in re.finditer(r"(?ms)^#+ ([^\n]+)|^ *```(\w*)\n(.*?)^ *```", MANUAL.read_text()):
+    text = "".join(page.read_text() for page in PAGES)
+    for part in re.finditer(r"(?ms)^#+ ([^\n]+)|^ *```(\w*)\n(.*?)^ *```", text):
         section = part[1] or section
         if part[2] == "sh":
             scripts[section] = scripts.get(section, "") + textwrap.dedent(part[3])
