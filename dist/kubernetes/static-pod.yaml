@@ -3,7 +3,7 @@
 # name (control-plane-1), and the IP address (10.0.0.1).
 #
 # For a new cluster, use the patch in the `kubeadm` directory instead. See
-# docs/server/installers.md#kubeadm.
+# docs/server/kubeadm.md.
 apiVersion: v1
 kind: Pod
 metadata:

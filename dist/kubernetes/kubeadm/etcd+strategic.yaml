@@ -2,7 +2,7 @@
 # as `--patches` to `kubeadm init` and `kubeadm join`.
 #
 # kubeadm doesn't remember patches, so every `kubeadm upgrade` needs either `--patches` or
-# `--etcd-upgrade=false`. See docs/server/installers.md#kubeadm.
+# `--etcd-upgrade=false`. See docs/server/kubeadm.md.
 spec:
   securityContext:
     # Run as root, because root owns the certificates and the data directory.

@@ -239,7 +239,7 @@ fn of_backups(name: &str, backups: &Backups) -> Option<Condition> {
 }
 
 fn of_certificates(name: &str, certificates: Certificates, now: u64) -> Option<Condition> {
-    let renew = "renew it; see docs/server/tls.md#renew-certificates";
+    let renew = "renew it; see docs/server/certificates.md#renew-certificates";
     let (severity, problem, remedy) = if certificates.has_unreadable_certificate {
         (Severity::Critical, "can't be read".to_owned(), "restore its files before a restart")
     } else {

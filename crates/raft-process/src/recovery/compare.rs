@@ -394,7 +394,7 @@ fn cut_refused(
     let sentence = format!(
         "this member's log is usable only up to entry {cut}, but member {} has entries up to {}; \
          recover from that member's directory {} instead, and omit this member's report; see \
-         docs/server/repair.md#corrupted-values",
+         docs/server/corrupted-values.md",
         ids.label(&log.membership, *node),
         log.last,
         report.directory

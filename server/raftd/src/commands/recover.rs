@@ -250,7 +250,7 @@ fn survey(directory: &Path) -> Result<CommandOutput, RecoverError> {
         Ok(0) => facts,
         Ok(count) => format!(
             "{facts}; corrupted values: {count}; see \
-             docs/server/repair.md#corrupted-values-during-a-recovery"
+             docs/server/corrupted-values.md#corrupted-values-during-a-recovery"
         ),
         Err(error) => format!("{facts}; unreadable snapshot: {error}"),
     };

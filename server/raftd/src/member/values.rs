@@ -131,7 +131,7 @@ fn describe_losses(count: u64) -> Option<String> {
     (count > 0).then(|| {
         format!(
             "corrupted values for which no intact copy has been found yet: {count}; start any \
-             stopped members, then restart this one; see docs/server/repair.md#corrupted-values"
+             stopped members, then restart this one; see docs/server/corrupted-values.md"
         )
     })
 }

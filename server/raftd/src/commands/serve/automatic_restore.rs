@@ -108,7 +108,7 @@ impl AutomaticRestore {
             Ok(None) => None,
             Err(cause) => Some(format!(
                 "cannot restore automatically: {cause}; see \
-                 docs/server/restore.md#restore-automatically"
+                 docs/server/automatic-restore.md"
             )),
         };
         if let Some(failure) = failure.as_ref().filter(|_| failure != self.failure) {

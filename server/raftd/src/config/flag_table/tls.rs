@@ -150,7 +150,7 @@ pub(super) const ROWS: &[Row] = &[
         Group::Security,
         "peer-tls-transition",
         "Accept both plaintext and TLS peer connections, so that you can switch a running cluster \
-         to TLS. See docs/server/tls.md#enable-tls-on-a-running-cluster.",
+         to TLS. See docs/server/enable-tls.md.",
     ),
     switch(
         Group::Security,

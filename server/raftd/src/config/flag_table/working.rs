@@ -116,7 +116,7 @@ pub(super) const ROWS: &[Row] = &[
         "0s",
         "2m",
         "How long a voter keeps serving after SIGTERM while the other voters have no quorum \
-         without it. See docs/server/members.md#keep-the-quorum-when-members-stop.",
+         without it. See docs/server/deployment-tools.md#keep-the-quorum-when-members-stop.",
     ),
     works(
         Group::Clustering,
@@ -170,7 +170,7 @@ pub(super) const ROWS: &[Row] = &[
         Group::Clustering,
         "force-new-cluster",
         "Remove all other members from the cluster and keep this member's data. Use this only if \
-         quorum is permanently lost. See docs/server/quorum-loss.md#force-a-new-cluster.",
+         quorum is permanently lost. See docs/server/force-new-cluster.md.",
     ),
     works(
         Group::Clustering,
@@ -222,7 +222,7 @@ pub(super) const ROWS: &[Row] = &[
         "",
         "/etc/raftd/size",
         "File that contains the desired number of members, and can change while the member runs. \
-         See docs/server/members.md#shrink-to-a-desired-size.",
+         See docs/server/deployment-tools.md#shrink-to-a-desired-size.",
     ),
     works(
         Group::Backups,
@@ -273,7 +273,7 @@ pub(super) const ROWS: &[Row] = &[
         Group::Backups,
         "restore-if-empty",
         "If every initial member has lost its data, restore the newest state at --backup-url. See \
-         docs/server/restore.md#restore-automatically.",
+         docs/server/automatic-restore.md.",
     ),
     works(
         Group::Raft,
@@ -321,7 +321,7 @@ pub(super) const ROWS: &[Row] = &[
             "incremental-snapshots",
             "Whether to keep values larger than 1 KiB in files instead of in memory: 'true', \
              'false', or 'auto', which switches to files once those values outgrow \
-             --value-cache-bytes. See docs/server/disks.md#incremental-snapshots.",
+             --value-cache-bytes. See docs/server/value-files.md.",
         )
     },
     works(
@@ -528,7 +528,7 @@ pub(super) const ROWS: &[Row] = &[
         "10000",
         "Sampling rate for tracing writes, or 0 to turn tracing off. For example, 1000 logs the \
          timing of each stage for one write in every 1,000. Set this flag on all members. See \
-         docs/server/monitoring.md#trace-individual-writes.",
+         docs/server/slow-writes.md#trace-individual-writes.",
     ),
     time(
         Group::Logging,
