@@ -261,12 +261,8 @@ def members(site: Site) -> None:
 
 
 def restore(site: Site) -> None:
+    """Restores a revision first, because a restored cluster skips far past the page's example."""
     found(site)
-    site.follow("save-snapshot.md#save-a-snapshot")
-    site.run("n1", "raftctl del test/ --prefix; raftctl put test/later unwanted")
-    site.follow("restore.md#restore-the-cluster", without="ETCD_BACKUP_URL")
-    site.follow("restore.md#verify-the-result")
-    site.verify_service(THREE)
     site.follow("backup.md#set-up-continuous-backups")
     site.verify_service(THREE)
     # The page goes back to the revision 100.
@@ -276,6 +272,11 @@ def restore(site: Site) -> None:
     site.follow("backup.md#verify-your-backups")
     site.follow("restore-point.md#choose-a-point-to-restore")
     site.follow("restore.md#restore-the-cluster", without="backup.db")
+    site.follow("restore.md#verify-the-result")
+    site.verify_service(THREE)
+    site.follow("save-snapshot.md#save-a-snapshot")
+    site.run("n1", "raftctl del test/ --prefix; raftctl put test/later unwanted")
+    site.follow("restore.md#restore-the-cluster", without="ETCD_BACKUP_URL")
     site.follow("restore.md#verify-the-result")
     site.verify_service(THREE)
 
