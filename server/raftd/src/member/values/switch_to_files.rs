@@ -76,7 +76,7 @@ pub(crate) fn log_postponed_switch(needed_bytes: u64) {
     tracing::warn!(
         needed_bytes,
         "keeping large values in memory, because the disk has too little free space for value \
-         files; free up space, or see docs/server/value-files.md#keep-all-values-in-memory"
+         files; free up space, or see docs/server/value-files.md#if-the-disk-has-no-room"
     );
 }
 
