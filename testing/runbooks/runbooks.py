@@ -347,7 +347,8 @@ def etcd(site: Site) -> None:
         mv -T /etc/raftd /etc/etcd
         chown -R etcd: /etc/etcd
         dpkg --purge raftd raftctl
-        rm -r /var/lib/raftd /etc/profile.d/raftctl.sh
+        rm /etc/profile.d/raftctl.sh
+        rm -rf /var/lib/raftd
         systemctl enable --now --no-block etcd""")
     site.verify(THREE, "etcdctl")
     site.follow("install.md#install-the-package")
