@@ -352,7 +352,7 @@ def etcd(site: Site) -> None:
     site.follow("migrate-from-etcd.md#migrate-the-cluster")
     site.follow("migrate-from-etcd.md#verify-the-result")
     site.verify_service(THREE)
-    site.follow("migrate-from-etcd.md#go-back-to-etcd")
+    site.follow("go-back-to-etcd.md#move-the-data")
     site.run(THREE, "systemctl is-active etcd; ! systemctl is-active raftd")
     site.verify(THREE, "etcdctl")
 
