@@ -37,7 +37,10 @@ impl Raft {
     /// Waits until every member is running at least the given application version.
     ///
     /// An older member can't apply a command that it doesn't know. So when a release adds a
-    /// command, call this method before you propose that command.
+    /// command, call this method before you propose that command. Otherwise, an older member can
+    /// stop at that command until you upgrade it. Nothing prevents this if all older members are
+    /// unreachable, if your transport doesn't support requests, or if you implement `StateMachine`
+    /// directly.
     ///
     /// If the version is new and no member uses an earlier release of the library, the method also
     /// waits until commands get a [`Context`](crate::Context).

@@ -47,6 +47,10 @@ pub(crate) enum MemberCommand {
     ///
     /// The member's raftd process exits with status 3. You can remove any member, including the
     /// leader.
+    ///
+    /// The cluster rejects a removal or demotion that would leave too few working voters, but it
+    /// needs three election timeouts to notice a hung disk. If you suspect one, write a key and
+    /// wait a few seconds first, or writes may stop until that disk recovers.
     Remove(RemoveArgs),
     /// Change a member's peer URLs
     ///
