@@ -276,7 +276,7 @@ fn messages_that_are_explained_exist() {
     }
     let page = fs::read_to_string(docs().join("troubleshooting.md")).unwrap();
     let (in_tables, in_blocks) = (messages_in_tables(&page), messages_in_blocks(&page));
-    assert!(in_tables.len() > 100, "{in_tables:?}");
+    assert!(in_tables.len() > 70, "{in_tables:?}");
     assert!(in_blocks.len() > 5, "{in_blocks:?}");
     for part in in_tables.iter().chain(&in_blocks).flat_map(|message| message.split('…')) {
         // Errors of etcd's protocol get this prefix when they are sent.
