@@ -24,6 +24,16 @@ use crate::{Inbox, NetStats, Protection, RequestError, RequestHandler, ResponseF
 ///
 /// Each message is delivered at most once, and no method blocks. A transport doesn't retry messages
 /// that were rejected or lost with a connection, because Raft resends them.
+///
+/// Be sure to implement [`request`](Self::request), [`handle_requests`](Self::handle_requests), and
+/// [`has_requests`](Self::has_requests), even though they have defaults. Without them, nodes can't
+/// check that they have the same types, were restored from the same backup, or hold the same state.
+/// They also can't run operations on many groups, and their sessions get sequential IDs instead of
+/// random ones.
+///
+/// If peers can take more than a second to reconnect, also implement
+/// [`reconnect_time`](Self::reconnect_time). Leader placement needs
+/// [`measure_round_trips`](Self::measure_round_trips).
 pub trait Transport: Send + Sync + 'static {
     /// Returns the tokio runtime on which the node should run. The default is `None`, which gives
     /// the node its own runtime. An in-process transport returns a shared runtime, so that
@@ -176,6 +186,8 @@ pub trait Transport: Send + Sync + 'static {
     /// A transport that returns `true` adds each measurement to
     /// [`PeerStats::round_trips`](crate::PeerStats::round_trips). The default implementation
     /// returns `false`, so the node takes no part in leader placement.
+    ///
+    /// Send the pings at random intervals, so that they can't always miss a periodic stall.
     fn measure_round_trips(&self) -> bool {
         false
     }

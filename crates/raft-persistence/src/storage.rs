@@ -24,6 +24,24 @@ use crate::{SnapshotManager, StorageError};
 /// Methods may block. The *host* (the code that runs the node) calls them from one thread at a
 /// time, but not always from the same thread.
 ///
+/// # Notes
+///
+/// A `Base::Created` write can arrive even when the log already has entries. It's then a *note*
+/// about the node's own status. Overwrite the previous value with it, leave the log unchanged, and
+/// return the latest one in `Restored::created`. [`LogState`](crate::LogState) already accepts
+/// notes.
+///
+/// # Types and the catalog
+///
+/// Implement these two pairs of methods, although they have defaults that save nothing:
+///
+/// * Without [`types`](Self::types) and [`set_types`](Self::set_types), a node can't detect that a
+///   new release has incompatible types, so it starts anyway and misreads the existing data.
+/// * Without [`catalog`](Self::catalog) and [`set_catalog`](Self::set_catalog), the nodes forget
+///   which groups have been deleted or split if they all restart at the same time. In addition,
+///   sessions that are opened while a member is down get sequential IDs, which a restored group
+///   could reuse for a different client.
+///
 /// # Examples
 ///
 /// ```

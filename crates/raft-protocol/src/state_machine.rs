@@ -211,6 +211,11 @@ pub type Fingerprint = Box<dyn FnOnce() -> Option<u64> + Send>;
 /// commands. The records say which log the data came from, which entry was applied last, and which
 /// results clients may still request in a retry. For a typed version of this trait, see
 /// `raft_runtime::database`.
+///
+/// Reads of such a state machine block writes, and you have to delete its data yourself. When a
+/// `GroupHost` emits the `Deleted` event for a group, delete the group's data before you add the
+/// node to that group again. If a restore or recovery replaces a replica on the same node, you get
+/// that event only if the new replica fails to start. For an example, see `examples/on_disk.rs`.
 pub trait Durable {
     /// Returns all stored records with their keys, in any order.
     ///

@@ -69,6 +69,12 @@
 //! * Check [`WriteError::outcome`] before you retry a failed write, because the write may have been
 //!   applied.
 //! * Watch [`Raft::stopped`], so that you notice when an error stops the node.
+//! * Call [`Raft::shutdown`] before the process exits. It abandons any snapshot that's in progress,
+//!   so await [`Raft::snapshot`] first if you want the next start to be fast.
+//! * If you keep backups yourself, check that there are none before a group bootstraps. With
+//!   [`Founding::OnRequest`], an empty node waits until you call `raft.allow_founding()`.
+//! * Keep the default [`SyncMode`]. With the others, you can lose acknowledged writes if several
+//!   machines lose power at the same time.
 //!
 //! # Where to look next
 //!
@@ -103,6 +109,17 @@
 //! | `metrics` | `Metrics::publish`, which exports to the `metrics` crate |
 //! | `contract` | Test suites for your own transport or storage |
 //! | `internal` | What only this project's own crates need, which isn't a stable API |
+//!
+//! This crate enables only the tokio features that it uses, so list every feature that your own
+//! code needs, such as `signal`, in your own manifest.
+//!
+//! ## Building without a C compiler
+//!
+//! The library hashes blobs with the `blake3` crate, which includes assembly and C code. On x86,
+//! that crate falls back to Rust code if it finds no C compiler, but on arm64 its build fails. If
+//! you don't have a C compiler for your target, add
+//! `blake3 = { version = "1", features = ["pure"] }` to your dependencies. The `tls` and
+//! `compression` features always need a C compiler, and so does `raft-sim`.
 //!
 //! # Threads
 //!
@@ -207,8 +224,12 @@ struct Readme;
 /// feature `tls`, which the tests of the workspace enable.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/library/errors.md")]
+#[doc = include_str!("../../../docs/library/retries.md")]
 #[doc = include_str!("../../../docs/library/databases.md")]
 #[doc = include_str!("../../../docs/library/many-groups.md")]
+#[doc = include_str!("../../../docs/library/many-groups-nodes.md")]
+#[doc = include_str!("../../../docs/library/split.md")]
+#[doc = include_str!("../../../docs/library/many-groups-backup.md")]
 #[doc = include_str!("../../../docs/library/many-groups-recovery.md")]
 #[doc = include_str!("../../../docs/library/large-states.md")]
 #[doc = include_str!("../../../docs/library/state-machines.md")]

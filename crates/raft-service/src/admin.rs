@@ -9,6 +9,10 @@
 //! on your list. The certificate of a peer or an ordinary client is therefore not enough, even if
 //! one CA signed them all.
 //!
+//! The port accepts up to 32 connections, limits each request to 16 KiB, and sends at most two
+//! backups at a time. It manages a single group, so it doesn't work with a `GroupHost`. Commands
+//! with `--cluster` report an error for a member that has no administration port.
+//!
 //! ```no_run
 //! use raft_runtime::Tls;
 //! use raft_service::admin::Admin;

@@ -21,8 +21,8 @@
 //! }
 //! ```
 //!
-//! Run the program with `--help` to see its commands. The manual describes them, and all settings,
-//! in `docs/library/production.md`.
+//! Run the program with `--help` to see its commands. The manual has a guide in
+//! `docs/library/production.md`, and describes the settings in `docs/library/settings.md`.
 //!
 //! If your application has its own `main` function, use the parts instead. [`Service::config`]
 //! validates the settings, [`Service::start`] starts the node, and [`Monitor`] has the responses of
@@ -41,6 +41,10 @@
 //! | `axum` | Lets you pass a [`Port`] to `axum::serve` |
 //! | `s3` | Backups to a bucket |
 //! | `age` | Encrypted backups |
+//!
+//! If you don't need the administration port, set `default-features = false`. Your build then
+//! leaves out its gRPC stack. This crate always enables the `tls` and `compression` features of
+//! `raft-runtime`, and the `axum` feature needs axum 0.8.
 
 #[cfg(feature = "admin")]
 pub mod admin;
@@ -76,6 +80,5 @@ pub use self::service::Service;
 #[cfg(all(doctest, feature = "admin", feature = "axum"))]
 #[doc = include_str!("../../../docs/library/production.md")]
 #[doc = include_str!("../../../docs/library/own-server.md")]
-#[doc = include_str!("../../../docs/library/administration.md")]
-#[doc = include_str!("../../../docs/library/backup-and-recovery.md")]
+#[doc = include_str!("../../../docs/library/test-a-service.md")]
 struct Guide;

@@ -18,6 +18,9 @@ use tokio::task::JoinSet;
 /// The port does the TLS handshakes, and closes the connections that exceed its limit. With the
 /// `axum` feature, you can pass it to `axum::serve`. To get the [`Caller`] in a handler, serve
 /// `port.tap_io(|_| ())` and use axum's `ConnectInfo<Caller>`.
+///
+/// The port notices callers whose machines have died, but closing idle connections is up to your
+/// server. Its connections share the process's limit of open files with the client port.
 pub struct Port {
     acceptor: Acceptor,
     /// A slow handshake must not delay other callers.

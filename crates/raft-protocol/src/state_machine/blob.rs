@@ -63,6 +63,14 @@ impl fmt::Debug for BlobId {
 ///
 /// Use blobs for data that rarely changes. A node reads a blob from your state machine only if the
 /// blob isn't already on disk, and a follower fetches only the blobs that it's missing.
+///
+/// Each blob adds 30 bytes to every snapshot and uses about 150 bytes of memory, so use plain bytes
+/// for values smaller than 1 KiB. Blobs aren't compressed. On disk, the blob files take up to 1.5
+/// times the total size of the blobs in the last two snapshots.
+///
+/// Store each blob's ID next to its value, so that you don't have to hash all your data for every
+/// snapshot. The node calls a blob's function later and on another thread, so the function must
+/// read data that never changes.
 pub struct Blob {
     id: BlobId,
     since: u64,

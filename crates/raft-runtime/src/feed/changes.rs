@@ -42,6 +42,10 @@ pub enum Change<C> {
 pub enum FeedError {
     /// The consumer is so far behind that the log entries it needs have been deleted. Read the
     /// current state and follow the feed from there.
+    ///
+    /// This can also happen after [`Raft::compact_log`](crate::Raft::compact_log), on a new or
+    /// moved replica, in an idle group that shares a node with busy ones, and after more than 128
+    /// leader changes or 65,536 retried commands.
     #[error(
         "the changes after this position have been compacted; read the current state, and follow \
          the feed from there"
@@ -87,6 +91,13 @@ pub(crate) type PageFuture = Pin<Box<dyn Future<Output = Result<Bytes, FeedError
 ///
 /// When the stream has caught up, it waits for new changes. It only reads the log while you poll
 /// it. For an example, see the [module documentation](crate::feed).
+///
+/// Under load, changes arrive in batches, so a change can be delayed by up to 10 ms.
+///
+/// A feed that you open on a node's handle only reads from that node. If the node loses contact
+/// with the rest of the group, the feed waits without returning an error. In the same situation, a
+/// client's feed switches to another node. If the group has been deleted, a client's feed keeps
+/// returning [`FeedError::Unavailable`].
 #[must_use = "a stream does nothing until it is polled"]
 pub struct Changes<C> {
     position: Position,

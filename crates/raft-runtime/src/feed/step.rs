@@ -28,6 +28,10 @@ impl<C> Step<C> {
     /// The first step after [`Position::START`] replaces the copy with the group's initial state,
     /// if the log has that state.
     ///
+    /// The log doesn't have that state if the group was created with version 0.4, has a `Database`,
+    /// or began with a state that's larger than a command may be. In those cases, and if you use
+    /// `next` instead of `next_step`, start with the group's initial state yourself.
+    ///
     /// # Panics
     ///
     /// Panics if that initial state can't be decoded as an `S`.

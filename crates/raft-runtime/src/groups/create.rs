@@ -58,6 +58,9 @@ impl GroupHost {
     /// until it reaches all of `members` and a majority of the cluster's nodes, so that two sides
     /// of a network partition can't both use the same ID.
     ///
+    /// A node that you've removed from each of its groups without [`drain`](Self::drain) still
+    /// counts toward that majority while any group has no reachable majority.
+    ///
     /// Creating many groups in one call is efficient, because hundreds of groups share one disk
     /// sync. The call returns before the groups have leaders, which they elect about two heartbeat
     /// intervals later. Requests wait for that election. On a node that was started with

@@ -89,7 +89,8 @@ use crate::shared::admission::Admission;
 ///
 /// A `GroupHost` is cheap to clone. Dropping it doesn't stop the node, so call
 /// [`shutdown`](Self::shutdown) when you're done. For a guide, see `docs/library/many-groups.md`.
-/// For backups and disaster recovery, see `docs/library/many-groups-recovery.md`.
+/// For backups, see `docs/library/many-groups-backup.md`, and for disaster recovery, see
+/// `docs/library/many-groups-recovery.md`.
 ///
 /// # Other methods
 ///
@@ -142,6 +143,9 @@ use crate::shared::admission::Admission;
 /// | Follow changes to its replicas | [`events`](Self::events) |
 /// | Export metrics | [`families`](Self::families), or `publish_metrics` (`metrics` feature) |
 /// | Detect that the node has failed | [`stopped`](Self::stopped) |
+///
+/// Every log message about a group carries the group's ID, in a `tracing` span or field named
+/// `group`. Elections are logged at the `info` level.
 ///
 /// # Shared resources
 ///

@@ -31,6 +31,19 @@ impl GroupHost {
     /// The metrics cover the node's disk and connections and include totals over all groups. Three
     /// gauges have a `group` label. They list up to ten groups each that are lagging, have no
     /// leader, or can't compact their log.
+    ///
+    /// | Gauge | Meaning |
+    /// |---|---|
+    /// | `raft_groups{state}` | Groups by state, such as `running` or `waiting` (for data) |
+    /// | `raft_groups_led` | Groups that this node leads |
+    /// | `raft_groups_without_leader` | Groups that have no known leader or aren't running |
+    /// | `raft_groups_with_trouble` | Groups in which a health condition keeps a node out |
+    /// | `raft_groups_keeping_log` | Groups that can't compact their log |
+    /// | `raft_group_lag_entries{group}` | Committed entries that a replica lacks |
+    /// | `raft_group_without_leader{group}` | 1 if it has no known leader or isn't running |
+    /// | `raft_group_kept_log_bytes{group}` | Size of a group's log that can't be compacted |
+    ///
+    /// The other states are `starting`, `not_started`, and `stopped`.
     pub fn families(&self) -> Vec<Family> {
         let groups = self.list();
         let mut families = self.shared_resource_families();

@@ -700,6 +700,10 @@ impl Raft {
     /// If the value moved between groups in a split, also call this method on the groups that held
     /// the value earlier.
     ///
+    /// This method only cleans up the blob files. The value may still exist in the log, in your
+    /// backups, and in the [copies](crate::GroupHost::discarded) that a node keeps after a restore,
+    /// a recovery, or the deletion of a group.
+    ///
     /// # Errors
     ///
     /// Returns a [`SnapshotError`] if there's no quorum, the disk fails, or the node stops. Call

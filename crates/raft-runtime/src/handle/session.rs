@@ -125,10 +125,27 @@ impl Raft {
     /// node. If the group has already applied a command with the same tag, it returns the original
     /// result. Within a single process, use a [`Session`], which manages the tags for you.
     ///
+    /// 1. When a client first connects, [open a session](Self::open_session), and send the ID from
+    ///    `Session::client` to the client.
+    /// 2. Have the client number its commands, starting at 1. A retry uses the same number as the
+    ///    original.
+    /// 3. On the node that receives a command, pass the ID and the number in the tag. The tag's
+    ///    `answered` tells the nodes that the client has received all results up to that number.
+    ///
+    /// A session is valid only in the group that opened it, and it doesn't survive a restore from a
+    /// backup. The nodes keep only as many results as [`SessionLimits`](crate::SessionLimits)
+    /// allows. If a result has been evicted, you get `SessionError::AnswerGone`, which means that
+    /// the command took effect exactly once.
+    ///
     /// # Errors
     ///
     /// Returns a [`WriteError`]. Unless its outcome says that the command was applied, you can send
     /// the command again with the same tag.
+    ///
+    /// This method returns `Dropped` in place of rejections such as `TooLarge` and `StorageFull`.
+    /// Those errors would promise that the command wasn't applied, but another node may have
+    /// already accepted the same command. A client that retries on every `Dropped` error could
+    /// therefore loop forever, so limit the number of retries.
     pub async fn propose_marked(
         &self,
         tag: SessionTag,

@@ -251,6 +251,17 @@ impl Builder {
     ///
     /// The node fails to start if the compression
     /// [isn't supported](SnapshotCompression::is_supported) by this build.
+    ///
+    /// Enable the `compression` feature on every node first. A node without it can't start on a
+    /// compressed snapshot or catch up from one. It keeps its data and reports an error that names
+    /// the feature. `raft-service` and `raft-sim` always enable the feature, so your tests can have
+    /// it even if your application doesn't.
+    ///
+    /// To remove the feature from a cluster that has used it, first turn compression off on every
+    /// node. Wait until each group has taken two more snapshots on every node, and until any copies
+    /// of [discarded data](crate::GroupHost::discarded) have expired. An idle group takes no
+    /// snapshots, so write to it before each call to [`Raft::snapshot`]. Then deploy the build
+    /// without compression, one node at a time.
     pub fn snapshot_compression(mut self, compression: SnapshotCompression) -> Self {
         self.snapshot_compression = compression;
         self

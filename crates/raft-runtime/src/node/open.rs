@@ -143,6 +143,36 @@ fn identify(storage: &mut dyn Storage, config: &RaftConfig) -> Result<Identity, 
 /// were given different states reject each other. When the function returns, the data is safely on
 /// disk, and you can start a node with the storage.
 ///
+/// # Restoring a backup
+///
+/// To back up a `State`, clone it during a linearizable read and serialize the clone. For a
+/// database, see [`DatabaseStateMachine`](crate::database::DatabaseStateMachine). Such a backup
+/// includes neither the group's time nor its epoch. This function doesn't perform the safety checks
+/// of a service's `restore` command, so follow these steps carefully:
+///
+/// 1. Stop all nodes of the old group, and move their data directories out of the way.
+/// 2. Copy the same backup file to every node.
+/// 3. For each node, prepare a [`RaftConfig`] that lists all members of the new group. Give it a
+///    new cluster ID, so that an old node can't connect by accident.
+/// 4. On every node, deserialize the backup and pass it to this function, along with an empty data
+///    directory.
+/// 5. Start the nodes as usual, with the configuration from step 3. For this first start, every
+///    node must run the same release of your application that you used in step 4.
+///
+/// ```
+/// use raft_runtime::{FileStorage, RaftConfig, State, TypedStateMachine, bootstrap};
+///
+/// fn restore<S: State>(
+///     backup: S,
+///     config: &RaftConfig,
+///     directory: &str,
+/// ) -> Result<(), Box<dyn std::error::Error>> {
+///     let mut storage = FileStorage::open(directory)?;
+///     bootstrap(&mut storage, config, &TypedStateMachine::new(backup))?;
+///     Ok(())
+/// }
+/// ```
+///
 /// # Errors
 ///
 /// Returns [`StartError::Config`] if `config` is invalid or is for a node that
@@ -223,6 +253,53 @@ pub(crate) fn restored_membership(config: &RaftConfig) -> Result<Membership, Sta
 /// This function copies the log from `source` to the empty storage `target`. Then it appends an
 /// entry, in the given `term`, that makes this node the only voter of `cluster`. It doesn't modify
 /// `source`. When it returns, `target` is safely on disk.
+///
+/// **Writes that never reached the survivor are lost,** and every entry in its log is treated as
+/// committed, including commands that were never acknowledged. This function doesn't perform the
+/// safety checks of a service's `recover` command, so follow these steps carefully:
+///
+/// 1. Stop all remaining nodes.
+/// 2. If several nodes survived, choose the one whose last log entry has the highest term, or the
+///    highest index if the terms are equal. If a node has reported `Trouble::MajorityEmpty`, that
+///    report tells you which node to choose.
+/// 3. On the chosen node, call this function with an empty directory. Pass a new cluster ID, so
+///    that the old members can't connect, and a term that's higher than the node's current term.
+/// 4. If you replicate a database, move its files out of the way, because they belong to the old
+///    cluster. The node rebuilds the database from its snapshot and log when it starts.
+/// 5. Start the node on the new directory, with its old node ID and the new cluster ID.
+/// 6. Add the other nodes one at a time. Start each one with an empty data directory,
+///    [`RaftConfig::join_at`], and the new cluster ID, and then call `add_member`. You can reuse
+///    the old node IDs.
+///
+/// # Examples
+///
+/// This function prints a node's last entry, for step 2. If it prints `term 0, index 0`, the
+/// directory is empty, so check the path.
+///
+/// ```
+/// use raft_runtime::{FileStorage, GroupId, Storage};
+///
+/// fn print_last_entry(directory: &str) -> Result<(), Box<dyn std::error::Error>> {
+///     let last = FileStorage::open(directory)?.restore(GroupId::ZERO)?.last;
+///     println!("term {}, index {}", last.term.get(), last.index.get());
+///     Ok(())
+/// }
+/// ```
+///
+/// This one performs step 3:
+///
+/// ```
+/// use raft_runtime::{ClusterId, FileStorage, GroupId, Storage, force_new_cluster};
+///
+/// fn recover(old: &str, new: &str, cluster: ClusterId) -> Result<(), Box<dyn std::error::Error>> {
+///     let mut source = FileStorage::open(old)?;
+///     let mut target = FileStorage::open(new)?;
+///     let term = source.restore(GroupId::ZERO)?.hard_state.term.next();
+///     let recovered = force_new_cluster(&mut source, &mut target, cluster, term)?;
+///     println!("copied the log up to entry {}", recovered.taken_over);
+///     Ok(())
+/// }
+/// ```
 ///
 /// # Errors
 ///

@@ -53,6 +53,10 @@ const DIAL_PATIENCE: Duration = Duration::from_millis(250);
 /// onto new disks may be missing writes, so it counts as another cluster, and calls fail with
 /// `Unreachable`. The same happens to the calls to one of many groups after that group was restored
 /// or recovered. To continue with the restored data, [`connect`](Self::connect) a new client.
+///
+/// The client recognizes its cluster by the random IDs of the disks and the log. It therefore never
+/// uses a node of another cluster, even one with the same address and cluster ID, and you can add
+/// and replace members while it's running.
 #[derive(Clone)]
 pub struct Client {
     pub(super) cluster: Arc<Cluster>,

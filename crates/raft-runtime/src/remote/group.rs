@@ -107,6 +107,14 @@ impl<H: Served> Remote<H> {
     /// Stale and bounded queries are spread over all nodes. Even so, a query never sees an older
     /// state than an earlier call of the same [`Client`](super::Client) did.
     ///
+    /// A node that is behind catches up before it responds, and the query fails if only such nodes
+    /// are reachable. If a follower fails, or takes 100 ms longer than four usual queries, the
+    /// client also asks the leader and uses the first result. A follower that loses this race gets
+    /// no queries for five seconds. Linearizable and lease reads always go to the leader.
+    ///
+    /// A slow query doesn't make the client give up on a node. Even so, keep the queries of a
+    /// `State` short, because the node can't apply commands while a query is reading the state.
+    ///
     /// # Errors
     ///
     /// Returns a [`ReadError`] if the query fails, for example because no node is reachable.
@@ -148,6 +156,8 @@ impl<H: Served> Remote<H> {
     /// results that have changed, and `look` may skip some of those. If the node fails or is cut
     /// off, the wait continues on another node. To limit the wait, wrap it in
     /// `tokio::time::timeout`.
+    ///
+    /// The client needs only the permission to run the query.
     ///
     /// # Errors
     ///

@@ -109,6 +109,13 @@ impl Listener {
     ///
     /// The default is the listener's own address. If the listener is bound to `0.0.0.0`, the host
     /// comes from this node's peer address.
+    ///
+    /// A node advertises only its first listener.
+    ///
+    /// Clients can reach all nodes through a single address, such as a TCP load balancer, a
+    /// Kubernetes Service, or a DNS name with several records. Set that address on every node, and
+    /// pass it to the client too. The balancer doesn't need to know which node is the leader, but
+    /// it must spread a client's connections over all nodes.
     pub fn with_advertised(self, address: impl Into<String>) -> Self {
         Self { advertised: Some(address.into()), ..self }
     }
@@ -186,6 +193,11 @@ impl<S: Queries> Replicated<S> {
     ///
     /// Returns [`StartError::Clients`] if the port can't be opened, or if the security settings
     /// would let a client pose as a peer.
+    ///
+    /// That's the case if the peer CA also signed your client certificates and the peers' TLS
+    /// settings have no `allowed_names`, or if the listener uses TLS while the peers accept
+    /// plaintext from other machines. If you rely on `allowed_names`, never issue a client
+    /// certificate with one of those names.
     pub fn serve_clients(
         &self,
         listener: impl Into<Listener>,

@@ -248,6 +248,13 @@ pub(crate) fn record_group_types<S: State>(
 /// With [`Encoding::Named`](crate::Encoding::Named), the file records only the encoding, because
 /// each value is checked when it's read.
 ///
+/// # What the check can't see
+///
+/// The check learns your types by deserializing sample values. A type that rejects all samples,
+/// such as a validated account number, hides the fields that follow it. An `alias` hides the
+/// position of fields and variants, and the check stops after 2,000 variants in total. For what to
+/// do about such types, see `docs/library/compact-encoding.md`.
+///
 /// # Examples
 ///
 /// ```no_run

@@ -142,6 +142,11 @@ impl Context {
     /// Returns the time at which the leader accepted the command. It never goes back, even if a
     /// clock does or another node becomes the leader.
     ///
+    /// If the leader's clock is ahead or jumps forward, the group's time jumps with it. After you
+    /// correct the clock, the group's time stays ahead and advances at the normal rate. If the
+    /// clock is behind or jumps back, the time also advances at the normal rate, and after an
+    /// election it continues from the last log entry.
+    ///
     /// # Panics
     ///
     /// Panics if the command entered the log before every member ran version 0.5 of the library.

@@ -33,12 +33,30 @@ use crate::typed::context::{Context, Timestamp};
 /// and which results were returned. If the database is older or newer than the log, or belongs to
 /// another group, the node notices. It never skips a command or serves a read from mismatched data.
 ///
+/// If the database is newer than the log, the node serves nothing until the leader sends the
+/// missing entries.
+///
 /// # Blocking and async drivers
 ///
 /// Every method may block, and so may the function that opens the database. None of them runs on a
 /// thread that sends heartbeats. To use an async driver, wait for its futures with
 /// `tokio::runtime::Handle::current().block_on(future)`, and create its connections in the function
 /// that opens the database.
+///
+/// Your application's own runtime may be stalled while the node starts, so don't use connections
+/// that were created there. A `Drop` implementation may spawn a task, but it must not wait for a
+/// future.
+///
+/// # Many groups
+///
+/// On a [`GroupHost`](crate::GroupHost), each group has its own database. Start the groups with
+/// `start_groups(|group| group.database(open))`, and derive each database's path from `group.id()`.
+/// `host.database(id)` returns the handle for a group. If you want to split groups, also implement
+/// [`splittable`](Self::splittable).
+///
+/// When a replica leaves a node, the host calls [`delete`](Self::delete). The host can't delete a
+/// database that your `open` function fails to open, so you have to move such a database out of the
+/// way yourself.
 ///
 /// # Handling errors
 ///
@@ -122,6 +140,13 @@ pub trait Database: Sized + Send + 'static {
     /// Turns a view into a snapshot. The snapshot may include the records, but it doesn't have to.
     ///
     /// Commands continue to be applied while the export runs.
+    ///
+    /// Verify the data first, so that corruption doesn't spread. The node deletes the log entries
+    /// that the snapshot covers, and other nodes may replace their databases with it.
+    ///
+    /// If this method fails, the node keeps serving, keeps its log, and reports
+    /// `Trouble::UnreadableSnapshot`. If all nodes report this condition, the problem is in the
+    /// replicated data, so propose a command that fixes the affected rows or the schema.
     fn export(view: Self::View) -> Result<Box<dyn SnapshotSource>, FatalError>;
 
     /// Replaces all data with a snapshot from [`export`](Self::export). The node calls

@@ -32,6 +32,9 @@ use crate::error::WriteError;
 
 /// The format in which a [`State`](crate::State) stores its commands, results, and snapshots. You
 /// can't change the encoding of an existing group.
+///
+/// To switch encodings, pass a copy of the state to [`bootstrap`](crate::bootstrap), which creates
+/// a new group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Encoding {
@@ -40,11 +43,27 @@ pub enum Encoding {
     ///
     /// It doesn't support JSON values or the serde attributes `skip_serializing_if`, `flatten`,
     /// `tag`, and `untagged`. To add a field later, you have to add a new enum variant.
+    ///
+    /// It also can't store variants after one that is marked `skip`, or fields that are skipped in
+    /// only one direction.
+    ///
+    /// This encoding has fewer safeguards than the default:
+    ///
+    /// * A new release can misread your data if it keeps its `VERSION` and changes a part that
+    ///   [`check_types`](crate::check_types) can't see.
+    /// * Nodes don't compare their types if the description of those types exceeds 900 KiB.
+    /// * A value that is nested thousands of levels deep, such as a long linked list, overflows the
+    ///   stack.
     Compact,
     /// MessagePack with field names. This is the default.
     ///
     /// It supports the types that work with JSON, as well as maps with keys of any type. You can
     /// add a field later if you make it optional.
+    ///
+    /// It can't store `Some(None)`, `Some(())`, `Some(Value::Null)`, or values that are nested more
+    /// than 256 levels deep. It also can't store 128-bit integers inside a type that uses
+    /// `flatten`, `tag`, or `untagged`, or unit structs inside one that uses `flatten` or
+    /// `untagged`.
     Named,
 }
 

@@ -74,6 +74,9 @@ impl Builder {
     /// `state` is the initial state of a new group, which stores it. If the storage already
     /// has data, the node rebuilds the current state from its snapshot and log.
     ///
+    /// A new group takes the initial state of its first leader. If that state is larger than a
+    /// command may be, it must be the same on all initial members.
+    ///
     /// # Errors
     ///
     /// Returns [`StartError::Types`] if `S` or `S::Command` is incompatible with the stored data,

@@ -107,6 +107,18 @@ use crate::typed::encoding::Encoding;
 /// for 2.5 times the size of the state, plus its encoded size. For details, see
 /// `docs/library/state-machines.md`. If your data is too large for this, implement
 /// [`Database`](crate::database::Database) instead.
+///
+/// The scratch file is as large as the uncompressed snapshot. With a state of several gigabytes,
+/// writing it can delay commands. A snapshot needs memory for the encoded state too if the disk has
+/// no room for that file, or if a type borrows from its input, as with `#[serde(from = "&str")]`.
+/// So does a struct with a flattened field, so don't put large collections in one.
+///
+/// # When a command is applied
+///
+/// A node applies only committed commands, which no crash can undo, so it's safe to act on a result
+/// right away. However, a `State` doesn't wait for the node's own disk. Before you record a
+/// command's effects in a local file, call [`Raft::wait_durable`](crate::Raft::wait_durable), or
+/// read the commands from the [change feed](crate::feed), which already waits.
 pub trait State: Clone + Hash + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// A command that changes the state.
     type Command: Hash + Serialize + DeserializeOwned + Send;
@@ -122,6 +134,11 @@ pub trait State: Clone + Hash + Serialize + DeserializeOwned + Send + Sync + 'st
     /// fails with [`WriteError::Refused`]. Before you propose a new command, call
     /// [`Raft::wait_for_version`](crate::Raft::wait_for_version) to make sure that every member has
     /// been upgraded.
+    ///
+    /// Until all members are upgraded, that check adds a round trip to each proposal, so writes are
+    /// slower, especially on a node with many busy groups. During that time, a command that exceeds
+    /// the transport's `frame_bytes_max` fails with
+    /// [`WriteError::Unreachable`](crate::WriteError::Unreachable).
     ///
     /// [`WriteError::Refused`]: crate::WriteError::Refused
     const VERSION: u32 = 0;

@@ -138,8 +138,11 @@ async fn split_at(cluster: &Cluster, old: u64, new: u64, key: u64) {
 
 #[test]
 fn the_manual_shows_the_code_that_these_tests_run() {
-    let page = include_str!("../../../../docs/library/many-groups-recovery.md");
-    let blocks: Vec<&str> = page.split("```rust\n").skip(1).collect();
+    let pages = concat!(
+        include_str!("../../../../docs/library/many-groups-backup.md"),
+        include_str!("../../../../docs/library/many-groups-recovery.md"),
+    );
+    let blocks: Vec<&str> = pages.split("```rust\n").skip(1).collect();
     assert_eq!(blocks.len(), 3);
     for block in blocks {
         let code = block.lines().take_while(|line| *line != "```");

@@ -109,7 +109,10 @@ fn the_transport_carries_the_largest_command() {
 
 #[test]
 fn the_manual_describes_every_setting_of_the_service() {
-    let manual = include_str!("../../../../docs/library/production.md");
+    let manual = concat!(
+        include_str!("../../../../docs/library/settings.md"),
+        include_str!("../../../../docs/library/production.md"),
+    );
     for (heading, row) in Declared::default().all() {
         if ["Node", "Peers", "Clients", "Monitoring"].contains(&heading) {
             assert!(manual.contains(&format!("`{}`", row.name)), "{}", row.name);

@@ -40,7 +40,10 @@ async fn examples_in_one_process_run_to_their_end() {
 /// The chapter on upgrades, as it is printed: its code is that of the example.
 #[test]
 fn the_chapter_on_upgrades_shows_the_example() {
-    let chapter = include_str!("../../../../docs/library/schema-changes.md");
+    let chapter = concat!(
+        include_str!("../../../../docs/library/schema-changes.md"),
+        include_str!("../../../../docs/library/compact-encoding.md"),
+    );
     let releases = [
         include_str!("../../../../examples/upgrade/v1.rs"),
         include_str!("../../../../examples/upgrade/v2.rs"),

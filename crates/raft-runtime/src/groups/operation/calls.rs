@@ -81,7 +81,7 @@ impl GroupHost {
     /// [`State::split_group`](crate::State::split_group), or [`Splittable`](crate::Splittable) for
     /// a [`StateMachine`]. A `Splittable` must keep the part in its own data until the split is
     /// complete. The new group gets its state machine like any other group, and the part then
-    /// replaces its initial state. For an example, see `docs/library/many-groups.md`.
+    /// replaces its initial state. For an example, see `docs/library/split.md`.
     ///
     /// `new` must be an ID that has never been used. The operation can check only the reachable
     /// nodes, so choose a random ID if some nodes may be down. If a [recovery](Self::recover) may
@@ -146,6 +146,13 @@ impl GroupHost {
     /// 3. [Split](Self::split) the recovered group at the same position, using a new ID.
     /// 4. Restore the lost group's backup under the new ID.
     ///
+    /// # If the surviving replica has a wrong state
+    ///
+    /// The operation waits if a group's most complete replica is
+    /// [proven wrong](crate::Raft::is_proven_wrong). Delete that replica with
+    /// [`discard`](Self::discard), which gives up any writes that only it has. To accept its state
+    /// instead, [`restart`](Self::restart) the replica and call `resume_serving` on it.
+    ///
     /// # If the state can't be serialized
     ///
     /// Recovery writes a snapshot, so it can't recover a state that contains a value that your
@@ -161,6 +168,8 @@ impl GroupHost {
     ///   latest. See [Conflicts](Operation#conflicts).
     /// * [`OperationError::Missing`] lists the groups that have lost all of their replicas.
     /// * [`OperationError::NotRunning`] lists the groups that have too many stopped replicas.
+    ///   They still have their data. Call [`list`](Self::list) on each node to see why they
+    ///   stopped, and [`restart`](Self::restart) them.
     ///
     /// [`Builder::start_groups`]: crate::Builder::start_groups
     /// [`Builder::replicate_groups`]: crate::Builder::replicate_groups
@@ -181,7 +190,7 @@ impl GroupHost {
     /// `TypedStateMachine::new(state)`. The restore can't tell which group a backup came from, so
     /// store the group ID with each backup. Pass all nodes to [`asking`](Operation::asking), so
     /// that the restore can find all existing groups. For the full procedure, see
-    /// `docs/library/many-groups-recovery.md`.
+    /// `docs/library/many-groups-backup.md`.
     ///
     /// Each call starts over from the backup and discards anything written since the previous call.
     /// If a restore is interrupted, you can call [`recover`](Self::recover) instead. That finishes

@@ -29,6 +29,22 @@ use crate::typed::waiters::Waiters;
 
 /// Adapts a [`Database`] to the [`StateMachine`] trait. You need this to restore a backup or to run
 /// your database in the simulator.
+///
+/// # Backing up and restoring without `raft-service`
+///
+/// To take a backup, do a linearizable `read` and copy the view with your database's own tools.
+/// With SQLite, call `view.backup(..)`. To restore a backup, or to start from an existing database:
+///
+/// 1. Copy the backup to each node. Don't put it at the path of the node's own database, because
+///    the restore replaces that file.
+/// 2. Check that you have the correct path to the backup. SQLite opens a missing file as an empty
+///    database, so a typo would restore an empty database, and you wouldn't get an error.
+/// 3. Call [`new`](Self::new) with a function that opens the backup.
+/// 4. Pass that state machine to [`bootstrap`](crate::bootstrap), or to
+///    [`restore_group`](crate::GroupHost::restore_group) if you run many groups.
+///
+/// `bootstrap` requires [`Database::export`] to produce the same bytes on every node, so don't
+/// include anything like a timestamp in an export.
 pub struct DatabaseStateMachine<D>(Arc<Slot<D>>);
 
 /// The key of the record with the stamps. The keys of the applier's records are log indexes.
