@@ -1,6 +1,9 @@
 //! Known bugs, put back into the code: the patches in `testing/mutants/` add a switch for each to a
 //! copy of the sources, and the simulator has to find them there.
 //!
+//! The bugs are patches because `cfg` switches would add test conditions to more than a hundred
+//! places in production code.
+//!
 //! The copy is a clone that shares its objects with this repository. Its tag `clean` has the
 //! sources as they are, its index the same with the patches: there, `git diff clean` shows every
 //! switch, and `git diff` what was edited since.

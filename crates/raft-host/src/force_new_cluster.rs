@@ -12,6 +12,10 @@
 //! * The disk of the survivor is only read.
 //! * The identity is written first: an interrupted copy belongs to the new cluster but is
 //!   incomplete. The caller writes it to a directory from which no node starts.
+//!
+//! Recovery writes a copy, because a crash during an edit in place could leave a mix of the old and
+//! new clusters. It keeps only one survivor, because we'd first have to make the logs of several
+//! identical.
 
 use std::sync::Arc;
 

@@ -18,6 +18,9 @@
 //! write is refused after 250 ms in the queue. The link stays busy, and carries only writes whose
 //! callers are still there.
 //!
+//! A fixed limit on waiting time would refuse bursts, and writes to a slow disk, that do finish in
+//! time. Stated deadlines aren't enough either, because JSON clients and dropped futures have none.
+//!
 //! A throttle can also guard costly reads. It then has a fixed number of *slots* instead of a
 //! window (`slots.rs`), with the same queue and the same refusals.
 

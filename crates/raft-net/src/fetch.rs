@@ -9,6 +9,10 @@
 //! * The sink determines the missing chunks, so a fetch can continue an interrupted one.
 //! * The sink is always closed exactly once, by [`OpenSink`].
 //! * Sinks may block, so they are called on blocking threads.
+//!
+//! A fetch uses a single connection, because the source would count each one toward its limit on
+//! transfers. We rejected adjusting the rate to the latency of writes, which would need tuning and
+//! would react only after clients had been delayed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -6,7 +6,8 @@
 //! all nodes keep serving, but none of them may pass its state on to the backups.
 //!
 //! Each replica judges only itself. Two quorums share a voter, so a quorum that agrees is never
-//! found to be wrong.
+//! found to be wrong. A mismatch with the leader alone isn't enough, because the leader may be the
+//! one that's wrong.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -8,6 +8,9 @@
 //!
 //! Data that the log may be unable to bring back is copied before it's replaced. That includes
 //! data whose records are too old to compare, and data that has no records.
+//!
+//! The node takes snapshots even of a state machine on disk. Without one, a node whose database was
+//! rolled back would have to fetch a peer's state while keeping its own log and vote.
 
 use std::sync::Arc;
 

@@ -8,6 +8,10 @@
 //!    ends the split, and the state machine drops the part.
 //!
 //! So the part is served by at most one group at any time, and no crash can lose it.
+//!
+//! The host can't keep the part in place of the state machine, because it might not get the part
+//! back after a restart. A state machine that stores its state on disk doesn't reapply the first
+//! entry, so it wouldn't produce the part again.
 
 use core::fmt;
 

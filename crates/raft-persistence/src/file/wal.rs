@@ -5,6 +5,9 @@
 //! * Blocks are allocated in advance, by recycling a file or filling it with zeros, so that a sync
 //!   writes data but no metadata. The next segment is *prepared*: it has its name and its header
 //!   before the active one ends, so the write that begins it only adds a Checkpoint.
+//!
+//! We rejected direct I/O. It uses less CPU time, but it's slower when several logs make large
+//! writes to one disk.
 
 mod reclaim;
 

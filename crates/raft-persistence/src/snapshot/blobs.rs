@@ -9,6 +9,9 @@
 //! * A blob that fails a read is *suspect*: the next build or fetch that needs it writes it again.
 //!   It is kept until then, because the failure may pass.
 //! * A state machine may keep its blobs here instead of in memory (`blobs/store.rs`).
+//!
+//! We don't keep blobs in an embedded database such as `fjall` or `redb`, because those can't run
+//! on the simulator's disk.
 
 mod fetch;
 mod file;

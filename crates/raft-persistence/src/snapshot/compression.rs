@@ -7,6 +7,10 @@
 //! * The compressor runs on one thread with fixed settings, so equal chunks give equal bytes in
 //!   every run of a program. The simulator relies on that.
 //!
+//! Compressing in the transport instead would repeat the work for every fetch and save no disk
+//! space. No compressor in pure Rust fits: `rusty_zstd` is young and has much unsafe code, `ruzstd`
+//! is slow, and `lz4_flex` produces larger files.
+//!
 //! A build without the `compression` feature may still meet a compressed snapshot, for example one
 //! that an earlier build wrote. That snapshot is intact, so it must not be treated as corrupted,
 //! which would allow the node to replace or delete it. A snapshot can only come from the disk, from

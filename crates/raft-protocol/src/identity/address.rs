@@ -9,6 +9,9 @@
 //! is *left behind*, and ignores its peers until one of them reaches it at B, the group changes the
 //! address back, or an operator accepts the disk. The process that wrote the note carries on, so
 //! that an operator can change all addresses before moving any member.
+//!
+//! During an upgrade, members that still run 0.4 accept a copy that was left behind by a move if
+//! its log already has the new address.
 
 use bytes::Bytes;
 

@@ -9,10 +9,34 @@
 //! itself. But `n2` and `n3` keep dialing `n1`, so it waits for their calls before it decides. The
 //! same goes for an `n1` that restarts as the only voter, since its disk may be an old copy.
 //!
+//! By default, the wait for calls is the time that the transport needs to reconnect, because an
+//! election timeout says nothing about how often peers dial.
+//!
 //! A silent member may have the only copy of the data, so an empty member waits for all of them. A
 //! majority is enough only where something other than silence shows that the group is new: its host
 //! says so, or the group was made for this very disk, as in a split. A backup on the disk isn't
 //! enough, because a program may restore one whenever it finds its disk empty.
+//!
+//! Several more rules keep a bootstrap safe, and let it finish if a node crashes partway through:
+//!
+//! * **Only fresh reports count.** A peer that was empty an hour ago may have data now, so a report
+//!   must echo a random number that the asking process chose.
+//! * **A member that was just restored from a backup also asks its peers first.** Startup scripts
+//!   often restore into any empty directory, including the directory of a member that has lost its
+//!   disk.
+//! * **A bootstrapping member acts as if it had already voted in the highest term that any peer
+//!   reports.** The member may really have voted in that term before losing its disk.
+//! * **An empty candidate abandons its campaign if a peer shows up with a different disk.**
+//!   Otherwise, a delayed vote could elect the candidate after the other members have already
+//!   bootstrapped the group. The peer's new disk could then help the candidate commit the first
+//!   entry of a second log.
+//! * **The first entry records every initial member that reported being empty,** including every
+//!   member that voted for the first leader. The other members are admitted only after the first
+//!   commit. So if the first leader fails, any member that received entries from that leader is
+//!   already recorded and can campaign.
+//! * **An empty member that is recorded in the first entry may vote for a candidate whose log
+//!   contains the entry.** Without this rule, a crash of the first leader could leave the group
+//!   needing a vote that nobody is allowed to give (thesis §4.2.2).
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -8,8 +8,18 @@
 //! list the earlier disk of `n1`. If their cluster has another ID, as after a restore, no reports
 //! get through, and the host passes on their membership instead.
 //!
-//! Leftover disks contradict a healthy log in similar ways, so most rules here say who is no
-//! witness.
+//! Leftover disks contradict a healthy log in similar ways.
+//!
+//! A false proof would stop a healthy group, so these cases prove nothing:
+//!
+//! * The report comes from a disk that was removed or replaced, or from a clone at another address.
+//! * The report comes from old copies that predate a change of the voters and have elected a leader
+//!   of their own. A real loss can look the same, and then only the replica that knows of it
+//!   reports it.
+//! * The other cluster has no working leader or has itself been stopped. Two clusters therefore
+//!   can't stop each other.
+//! * The other cluster has another ID, and the group belongs to an application, which chooses that
+//!   ID itself. Only `raftd` checks such a caller (in its `member/cluster/other_clusters.rs`).
 
 use super::peer_view::PeerView;
 use super::report::Report;

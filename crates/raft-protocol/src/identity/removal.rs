@@ -3,6 +3,12 @@
 //! A log has memberships from before a replica was added, so the lack of its name proves nothing by
 //! itself. A replica is removed if the group, at a committed entry, does not list it, and that
 //! entry is later than all evidence that it is listed.
+//!
+//! The entry must belong to the replica's own log lineage, and must come after the replica's floor.
+//!
+//! A node that was down during its removal never hears from the leader again, so a replica without
+//! a leader asks its peers. They may have left the group too, so a node that runs many groups also
+//! asks the other nodes that it knows.
 
 use super::report::Report;
 use crate::outbox::Outbox;

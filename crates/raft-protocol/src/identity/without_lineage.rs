@@ -1,5 +1,9 @@
 //! Groups without a history: plain Raft, and the data of version 0.1. These rules take the place of
 //! the usual ones until every member has agreed to a history.
+//!
+//! Data from version 0.1 has no lineage until all members have been up together. Until then, if all
+//! initial members that knew of a commit lose their disks, they elect a leader without the members
+//! that were added later.
 
 use super::peer_view::Emptiness;
 use crate::outbox::Outbox;

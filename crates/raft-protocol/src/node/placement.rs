@@ -1,4 +1,6 @@
 //! The host's side of leader placement (`placement.rs`): measurements in, and status out.
+//!
+//! A measurement is the mean of the pings, because the median would hide packet loss.
 
 use core::time::Duration;
 

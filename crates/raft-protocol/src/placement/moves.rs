@@ -10,6 +10,9 @@
 //! The leader that steps aside records the move once it sees who took over. From then on, every
 //! member repeats the move in its reports, so the pause also binds later leaders and members that
 //! restart.
+//!
+//! If all members restart at once, they forget the pause between moves, which costs at most one
+//! early move.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -11,6 +11,9 @@
 //! request. On a slow network, the follower sends that request at 2 ms without the response.
 //!
 //! The pause affects only latency and the number of messages. Safety doesn't depend on it.
+//!
+//! We rejected a fixed limit on the batches in flight. On a long link, the reads after a burst
+//! would wait for most of a round trip.
 
 use core::time::Duration;
 

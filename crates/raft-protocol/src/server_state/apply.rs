@@ -9,6 +9,10 @@
 //! That is safe as long as nothing else on the disk depends on entries 11 to 15. So a job that
 //! makes the host store something always waits until the log is durable up to that job. There are
 //! three such jobs: a capture, a restore, and a step of a split, which writes a new group.
+//!
+//! A snapshot could capture the state right away and write it later, which would avoid a pause. But
+//! all code that writes snapshots would then have to wait for the log, and a mistake would be a
+//! safety bug.
 
 use alloc::boxed::Box;
 use core::mem;

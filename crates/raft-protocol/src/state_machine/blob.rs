@@ -14,6 +14,7 @@ use super::{HoldNumber, SnapshotError, SnapshotSource};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobId([u8; Self::ENCODED_BYTES]);
 
+/// Clients choose the values, and a determined client could find a collision in a 128-bit hash.
 const HASH_BYTES: usize = 20;
 
 impl BlobId {

@@ -6,6 +6,9 @@
 //!
 //! A large typed state has no fingerprints at those entries, because it would have to be cloned.
 //! It's hashed from the clone of each snapshot instead, and the core aligns those snapshots.
+//!
+//! Members exchange fingerprints in direct requests instead of log entries, which an older release
+//! couldn't apply.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -9,6 +9,10 @@
 //! * Promises are sent directly from this thread, without waking the main loop.
 //! * If the disk is full, a write waits for space. All other errors are final: nothing is retried,
 //!   and the node stops.
+//!
+//! We rejected a fixed delay before each sync, because it penalizes a lone client. We also rejected
+//! syncing on the protocol thread when it's idle. A stalled sync would then need a handover to
+//! another thread, which the simulator can't test.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

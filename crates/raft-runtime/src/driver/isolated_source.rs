@@ -1,5 +1,7 @@
 //! Encodes the state of one of many groups on a thread of the pool. A panic or a hang in that code
 //! then cannot stop the snapshot thread, which all groups share.
+//!
+//! The snapshot thread waits only a limited time for the result.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

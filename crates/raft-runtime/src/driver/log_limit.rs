@@ -7,6 +7,9 @@
 //!   time, because each holds a copy of its state meanwhile.
 //! * Near the limit, the entries of those that could not are moved to the end of the log: they have
 //!   no quorum, hang or do not run. A group that was moved takes no new entries while it lags.
+//!
+//! We rejected shutting down a replica that keeps the log from shrinking, because that would
+//! permanently stop a replica that is merely slow.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -15,6 +15,11 @@
 //!
 //! A member that is down can't hold up writes, or the last step of every upgrade would be an
 //! outage. A command therefore passes once all connected members and a quorum are accounted for.
+//!
+//! The check needs the older member itself, because serde can't describe tagged enums, flattened
+//! fields, or custom validation. Letting followers reject entries wouldn't work, because an
+//! upgraded majority would commit them anyway. Accepting commands only on the oldest nodes would
+//! leave a local caller with nowhere to go.
 
 mod codec;
 pub(crate) mod message_pack;

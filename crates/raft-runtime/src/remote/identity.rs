@@ -10,6 +10,9 @@
 //! node that has data. From then on, it accepts only nodes that show one of those marks, and it
 //! collects their marks too, so it keeps up while members are replaced.
 //!
+//! The client doesn't fall back to an unknown node when no known one responds, because after a
+//! restore it would silently continue with older data.
+//!
 //! The client also requires all replies of a group to come from the same log lineage. That catches
 //! a group that was restored or recovered within its cluster, and a member that lost its disk and
 //! bootstrapped a second group. If the nodes run a single group, another lineage means another

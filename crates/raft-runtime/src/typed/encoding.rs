@@ -6,6 +6,8 @@
 //! * A reader of a named value encodes it again. Only if the bytes differ does it look for a field
 //!   that it has dropped.
 //!
+//! We rejected JSON, because its output is much larger and it allows only strings as map keys.
+//!
 //! A named value is the byte 0xc1 and then three values in MessagePack: the application version, a
 //! zero, and the value itself. Up to release 0.4, a fingerprint of the value took the zero's place.
 //! If it doesn't match, those releases look for dropped fields and then accept the value.

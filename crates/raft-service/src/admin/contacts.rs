@@ -4,6 +4,9 @@
 //! asks again whenever a peer has reconnected, because the peer may have restarted with other
 //! settings. It remembers the response in between. For example, when node 3 crashes, node 1 still
 //! lists its URL, and `raftctl endpoint health --cluster` reports that URL as unreachable.
+//!
+//! Calling the other members' administration ports would have required giving each node an
+//! administrator's certificate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

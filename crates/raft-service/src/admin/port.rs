@@ -4,6 +4,9 @@
 //! certificate, but with a name that isn't on the list, completes the handshake. That way, we can
 //! tell it what's wrong, which a TLS alert can't. All of its requests get the same error, and its
 //! connection is closed soon, so that it doesn't take the place of an administrator.
+//!
+//! Administrative requests don't use the client port, because applications that allow every request
+//! there would give their clients the right to remove nodes.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

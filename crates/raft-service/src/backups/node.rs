@@ -10,6 +10,13 @@
 //! | A chain hash | The hash in each entry's [`LogMark`] |
 //! | A seed | The random number that every leader draws |
 //! | The name of the series | A name that the members [pass on](super::series) |
+//!
+//! We rejected wrapping the application's state machine to store that bookkeeping, because a node
+//! with backups could then no longer share a group or a data directory with one that doesn't use
+//! `raft-service`.
+//!
+//! The commands come from the applier, not from the change feed. The feed reads the log from disk,
+//! so it lags behind the state, and compaction could delete entries before the feed had read them.
 
 use std::sync::Arc;
 use std::time::Duration;

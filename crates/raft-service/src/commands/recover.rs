@@ -1,5 +1,8 @@
 //! The `recover` command, which creates a new cluster from one survivor after a majority of the
 //! members are permanently lost. [`raft_process::recovery`] describes the steps.
+//!
+//! A service takes the new cluster ID from its settings, because a node that trusted the ID on its
+//! disk couldn't detect a data directory from the wrong deployment.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -2,6 +2,9 @@
 //! in a file, and `--help` lists the rows in this order.
 //!
 //! To add a setting, add its row here and read its value in `Config::read`.
+//!
+//! We rejected TOML for these settings, because it would need its own precedence rules and error
+//! messages.
 
 use raft_runtime::Settings;
 

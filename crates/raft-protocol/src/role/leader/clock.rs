@@ -7,6 +7,11 @@
 //! * The time is the leader's wall clock, unless that is behind. Then it's the earlier time plus
 //!   what has passed on the monotonic clock, so it neither goes back nor stands still.
 //!
+//! A group that has never had a command doesn't wait for members that are down, unless they're
+//! known to be older. Otherwise, a crash during the bootstrap could leave a command without a time,
+//! and a state that reads the time would stop on every member. A restored group counts as new, but
+//! a recovered one doesn't.
+//!
 //! None of this applies to a state machine without [`Timing`](crate::bundle::Timing).
 
 use alloc::vec::Vec;

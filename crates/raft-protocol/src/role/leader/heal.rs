@@ -7,6 +7,11 @@
 //!   it takes the vote if the number of voters is even, because the quorum is smaller then.
 //! * It removes no member, and counts all times anew, because an earlier leader may have been the
 //!   one that was cut off.
+//!
+//! A node with a new disk can't ask for its own readmission, because it can't know whether another
+//! process still runs on the old disk. Instead, the leader waits until the member has been silent
+//! for a while, and then asks it for a fresh report. Until then, the leader's transport accepts
+//! only the old disk under that member's ID.
 
 use alloc::collections::BTreeMap;
 

@@ -5,6 +5,9 @@
 //!   leader becomes idle later than its followers, so that none of them times out.
 //! * Both rely on the transport to report a broken connection or a silent peer. Such a report, or a
 //!   request, returns the group to the usual timers.
+//!
+//! An idle group can't stop its heartbeats entirely, because nothing would wake the followers if
+//! the leader disappeared. Heartbeats per node instead of per group would be a second protocol.
 
 use core::time::Duration;
 
