@@ -9,7 +9,9 @@ use std::process::ExitCode;
 use mimalloc::MiMalloc;
 use raftd::commands::{Command, check_config, demo, dev, huge_pages, recover, restore, serve};
 
-/// glibc's allocator would keep what a compaction frees until the process ends.
+/// glibc's allocator would keep what a compaction frees until the process ends, and calling
+/// `malloc_trim` would require `unsafe` code. Building jemalloc requires `make`. The library crates
+/// leave the choice of allocator to the application.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

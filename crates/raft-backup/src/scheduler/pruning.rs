@@ -4,6 +4,9 @@
 //! that retention, so the leader's own settings can only extend it, and it makes no difference
 //! whether the leader belongs to the original cluster or to a clone.
 //!
+//! No lease or owner record could keep a clone from deleting the original's backups, because a
+//! clone copies the owner's identity, and a lease expires whenever the original is down.
+//!
 //! The verified full backups divide a series into *periods*. A period has expired when the
 //! retentions of the full backups at both of its ends say so, because either writer may have
 //! written the log files in between. The leader deletes periods oldest first, so it never makes a

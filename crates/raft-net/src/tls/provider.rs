@@ -1,6 +1,9 @@
 //! The cryptography of TLS: `ring`, and what it lacks from `ecdsa.rs`.
 //!
-//! `docs/internals/server-design.md` gives the reasons for the ciphers and signatures.
+//! Building `ring` requires only a C compiler. We rejected `aws-lc-rs` because of its large C
+//! build, OpenSSL because it's a system library, and `RustCrypto`'s provider because its authors
+//! don't consider it ready. `ring` has no post-quantum key exchange, so we select the provider in a
+//! single function, which makes the provider easy to replace.
 
 use std::sync::{Arc, LazyLock, OnceLock};
 

@@ -1,4 +1,8 @@
 //! Histograms of durations with doubling buckets. Any thread records and reads, without locks.
+//!
+//! The runtime keeps its own counts, because reporting each event to a facade such as the `metrics`
+//! crate would slow down every proposal. The histograms of the `prometheus` crate can't import
+//! them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Passwords, asked for at a terminal without showing them, or read from a pipe.
+//!
+//! We don't use the `rpassword` crate, because it fails under `su -c`, drops tab characters, and
+//! keeps Ctrl-C from reaching the calling script.
 
 use std::io::{self, BufRead, IsTerminal as _, Read as _, Write as _};
 

@@ -7,7 +7,12 @@
 //! (`mvcc/moving.rs`).
 //!
 //! The switch changes nothing that a client or a snapshot's reader can observe, so the nodes of a
-//! cluster may decide differently. A store never switches back.
+//! cluster may decide differently.
+//!
+//! Members have different amounts of memory and disk space, so the switch isn't a log entry. It
+//! happens while the member runs, because a growing member could run out of memory before its next
+//! restart. A store never switches back, because one near the threshold would convert again after
+//! every compaction.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;

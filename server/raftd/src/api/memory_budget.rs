@@ -10,6 +10,9 @@
 //!   keeps a quarter of the limit available for other addresses.
 //! * Each connection may exceed its share by a few small requests, so that it can still renew
 //!   leases.
+//!
+//! Fixed limits per address would be hard to choose, because a single address can be a proxy for
+//! all clients. Shares of what's free need no configuration.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

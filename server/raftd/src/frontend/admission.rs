@@ -15,6 +15,17 @@
 //!   That goes on until the member has a quorum or the put's deadline has passed.
 //!
 //! The member doesn't have to tell these clients apart, and it remembers nothing about either.
+//!
+//! We rejected these alternatives:
+//!
+//! * **Resetting the stream with `REFUSED_STREAM`** gets only one retry, and none for a large
+//!   request.
+//! * **Closing the client port** would take away status requests and serializable reads when
+//!   operators need them most.
+//! * **etcd's error `rpc not supported for learner`** makes the Go client retry even a write many
+//!   times. But that error would mislead anyone who has one endpoint or has lost the quorum.
+//! * **Reporting the state through gRPC's health service** has no effect, because etcd's client
+//!   doesn't turn on health checking by default.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,6 +7,9 @@
 //!
 //! Clients from a single address can use at most seven eighths of the limit, which leaves room for
 //! other addresses.
+//!
+//! We don't close idle connections to make room, because a connection that carries a watch is idle
+//! most of the time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -4,6 +4,8 @@
 //! compare them. `/version` has one extra field, `raftd`. Methods other than GET return 405, and
 //! unknown paths return 404.
 //!
+//! We add no checks of our own to `/readyz`, so that its list matches etcd's.
+//!
 //! The checks query the server through [`Health`] instead of the client API, so they don't need any
 //! permissions.
 

@@ -5,6 +5,11 @@
 //! serves no client, lets no lease expire, and neither announces itself nor stores that it has
 //! caught up. A crash at any point therefore leads to the same decision again.
 //!
+//! The auth revision, which a JWT names, follows at the next change to users or roles.
+//!
+//! We rejected compacting the key history at the jump, as `--bump-revision` does, because every
+//! watch would have to reload its keys after a migration that lost nothing.
+//!
 //! [`rules`] makes the decisions, and this file does the I/O.
 
 pub(crate) mod rules;

@@ -6,6 +6,9 @@
 //! reads the key history in batches until it catches up, and then joins the others
 //! (`Watchers::join`). As a result, a client never uses more memory than its bounded queue.
 //!
+//! etcd serves all lagging watches in one shared pass instead, which has to queue events for
+//! clients that aren't reading them.
+//!
 //! A revision with many changes takes up a single item in a queue. The affected watches read the
 //! changes from a shared frozen view of the store, so an immediate compaction can't remove events
 //! that they still need.

@@ -6,6 +6,10 @@
 //! * Leases do not expire in the destination while it follows, also if this command is killed: the
 //!   source deletes their keys, and these deletions are copied.
 //!
+//! We send events because not every revision can be expressed as a legal transaction. If the mirror
+//! renewed the destination's leases instead of freezing them, expiry would depend on two clocks,
+//! and keys would be lost if this command was killed.
+//!
 //! The protocol is in `raft-api/proto/mirror.proto`.
 
 use core::cell::Cell;

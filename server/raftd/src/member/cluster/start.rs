@@ -5,9 +5,18 @@
 //! the inputs of the decision (`start/inputs.rs`), asks a cluster to add the member, and words the
 //! obstacles for the operator (`start/messages.rs`).
 //!
+//! `raftd` computes the cluster ID and the member ID from its flags. Those IDs can be wrong for a
+//! member that has lost its disk, for example because the cluster has been restored since the flags
+//! were written. Nodes with different cluster IDs don't exchange reports, so the library's identity
+//! checks alone wouldn't find the existing cluster.
+//!
 //! For example, an empty member calls [`identify`] to get IDs for its Raft node. Once the node is
 //! running, [`watch`] probes the peers twice per election timeout. If a peer turns out to have data
 //! under another cluster ID, `watch` returns, and the caller starts a new node.
+//!
+//! We rejected waiting to start the Raft node until the IDs are known. A waiting member couldn't
+//! respond to probes or report health conditions, and the initial members would need a second
+//! protocol to agree on a bootstrap.
 
 mod inputs;
 mod messages;

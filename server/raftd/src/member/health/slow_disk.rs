@@ -8,6 +8,11 @@
 //!
 //! The member samples its log once per second. The result goes into a warning and a metric, and a
 //! stall also fails the member's health checks.
+//!
+//! A member whose disk has stalled may still serve its clients, but it doesn't help to commit
+//! anything, and the failing checks tell a rolling restart not to take down another member. Each
+//! member judges its own disk, because a comparison with its peers would produce no warning if all
+//! the disks were equally slow.
 
 use std::collections::VecDeque;
 use std::fmt;

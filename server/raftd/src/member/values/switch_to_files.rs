@@ -9,6 +9,9 @@
 //! A kill at any point loses nothing, because the log and the last snapshot have every value until
 //! a new snapshot refers to the files. A member that is killed before it has created the marker
 //! loads the same data again, and decides again.
+//!
+//! A member switches even if `--snapshot-compression` is set, because a flag about disk space
+//! shouldn't decide how much memory it needs.
 
 use std::sync::Arc;
 use std::time::Duration;
