@@ -170,7 +170,7 @@ fn sweep(members: u64, ending: Ending) -> Vec<(Row, FaultKind, Result<Outcome, S
     faults.map(outcome).collect()
 }
 
-/// Every single fault comes to what the rules promise, and the table in `docs/internals/testing.md`
+/// Every single fault comes to what the rules promise, and the table in `single_faults/results.md`
 /// says how often.
 #[test]
 fn every_single_fault_is_harmless_repaired_torn_or_refused() {
@@ -190,12 +190,9 @@ fn every_single_fault_is_harmless_repaired_torn_or_refused() {
     }
     assert!(wrong.is_empty(), "{} faults:\n{}", wrong.len(), wrong.join("\n"));
     let text = table.text();
-    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/testing.md");
+    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/single_faults/results.md");
     let document = fs::read_to_string(document).unwrap();
-    assert!(
-        document.contains(&text),
-        "docs/internals/testing.md has another table than this one:\n{text}"
-    );
+    assert!(document.contains(&text), "results.md has another table than this one:\n{text}");
 }
 
 /// One call that changes a file or a name fails with EIO, each in its turn: the storage stops for

@@ -8,6 +8,17 @@
 //! * `server.rs` runs `raftd`, and `library.rs` hosts of many groups.
 //! * `history.rs` has the operations, `json.rs` their form for the judge, and `page.rs` draws them.
 //! * `costly.rs` is a run of its own, with costly requests instead of faults.
+//!
+//! Besides a history that the model rejects, a run fails in any of these cases:
+//!
+//! * A check is skipped or times out.
+//! * A client without permission manages to write, or receives keys, events, or a backup.
+//! * A lease expires early, or never expires.
+//! * An acknowledged write is lost or applied twice, or the log contains a write that was reported
+//!   as not applied.
+//! * A restored backup, or a copy that was built from the change feed, differs from the real state.
+//! * A process panics, exits unexpectedly, or doesn't resume serving requests after the faults
+//!   stop.
 
 pub mod costly;
 mod faults;

@@ -1,4 +1,4 @@
-//! The table of `docs/internals/testing.md`: what came of which fault, counted.
+//! The table of `results.md`: what came of which fault, counted.
 
 use core::fmt::Write as _;
 use std::collections::BTreeMap;

@@ -1,4 +1,10 @@
 //! The moment from which Raft cannot keep its guarantees, because a disk that forgot takes part.
+//!
+//! Sometimes a node that has lost data rejoins undetected, and the simulator then considers the
+//! group *forked*. A forked group may lose writes, but it must report the loss, and it must never
+//! mix entries from the two logs. The checks allow for the few cases that members can't detect. A
+//! run that doesn't track log lineage ends early if it loses a disk in a way that only the lineage
+//! would reveal.
 
 use raft_core::{
     EntryId, Founding, HardState, Membership, NodeId, RaftNode, Role, Term, Time, Trouble,

@@ -17,10 +17,9 @@ fn found_by() -> Vec<(String, Vec<String>)> {
     lines.map(|(id, names)| (id.into(), names.split(' ').map(str::to_owned).collect())).collect()
 }
 
-/// The rows of the page: the id of a bug that is no mutant, and its tests.
+/// The rows of `known_bugs.md`: the id of a bug that is no mutant, and its tests.
 fn page() -> Vec<(String, Vec<String>)> {
-    let text =
-        fs::read_to_string(repository().join("docs/internals/known-bugs.md")).expect("it is there");
+    let text = include_str!("known_bugs.md");
     let rows = text.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| id "));
     let row = |line: &str| {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
