@@ -10,7 +10,7 @@
 //! were written. Nodes with different cluster IDs don't exchange reports, so the library's identity
 //! checks alone wouldn't find the existing cluster.
 //!
-//! For example, an empty member calls [`identify`] to get IDs for its Raft node. Once the node is
+//! An empty member therefore calls [`identify`] to get IDs for its Raft node. Once the node is
 //! running, [`watch`] probes the peers twice per election timeout. If a peer turns out to have data
 //! under another cluster ID, `watch` returns, and the caller starts a new node.
 //!
