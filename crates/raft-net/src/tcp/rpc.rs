@@ -10,6 +10,10 @@
 //!           Refusal
 //! ```
 //!
+//! * The upper 32 bits of the number are random and identify the sender's current logical
+//!   connection. The lower 32 bits count the requests on that connection. Request zero opens the
+//!   connection. It carries no messages, and its response contains only a Welcome.
+//! * An empty response means that the node isn't running or that the request is invalid.
 //! * Each class has at most one request on its way, so messages keep their order.
 //! * Numbers are consecutive. A request that comes late or twice is ignored, and one after a gap is
 //!   not confirmed; then its sender reports the loss and connects again.

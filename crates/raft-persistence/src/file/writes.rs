@@ -149,6 +149,19 @@ pub(super) fn entry_bound(entry: &Entry) -> u64 {
 }
 
 /// Encodes a write as records, and applies them to the group.
+///
+/// The records come in this order:
+///
+/// 1. Those for a change to the start of the log, if there is one:
+///    * [`Base::Created`] becomes a `GroupCreate`.
+///    * [`Base::Compacted`] becomes a `Snapshot` if the snapshot is new, and a `Purge` if more
+///      entries are dropped.
+///    * [`Base::Installed`] becomes a `Snapshot`, a `Truncate` for the entries after the snapshot,
+///      and a `Purge` for the entries that remain.
+/// 2. A `Truncate`, if the write's first entry replaces existing entries.
+/// 3. An `Entry` for each new entry.
+/// 4. A `Rewrite` for each copy of a missing entry.
+/// 5. The group's `HardState`.
 fn encode(
     out: &mut BatchEncoder,
     log: &mut GroupLog,
