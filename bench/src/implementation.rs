@@ -4,7 +4,7 @@
 //! * All logs get the same payloads, file system and thread.
 //!
 //! Where a setting differs from a peer's defaults, the module of that peer and
-//! `docs/internals/benchmarks.md` say so.
+//! `bench/peers/README.md` say so.
 
 use std::path::Path;
 use std::time::Duration;

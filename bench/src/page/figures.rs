@@ -32,7 +32,7 @@ pub(crate) struct All {
     /// Continues a run that was interrupted, with the results that it has left.
     #[arg(long)]
     resume: bool,
-    /// Measures only the tables of these commands, such as "typed,core --quick".
+    /// Measures only the tables of these commands, such as "typed,library --quick".
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
 }
