@@ -13,7 +13,7 @@
 //! * `crates` builds the packages of the libraries.
 //! * `runbooks` runs the server manual on the Debian packages.
 //! * `systems` compiles for arm64, Windows and macOS, and runs tests under emulators.
-//! * `api` compares the public API of the libraries with the newest release.
+//! * `api` compiles the newest release's manual and examples against the current libraries.
 //! * `ci` runs what CI runs, with the time each step took.
 //! * `release-check` runs the checklist of a release in the same way.
 //!
@@ -71,7 +71,7 @@ usage: cargo xtask COMMAND
   installs [FOLDER]  install that release in every way, and run a put and a get on each, as root
   runbooks [FLAG...] run the commands of the server manual on the Debian packages, as root
   systems [NAME...]  compile and test for arm64, windows and macos, or for these
-  api                compare the public API of the libraries with the newest release
+  api                compile the newest release's manual and examples against the libraries
   crates [URL]       package the committed libraries for a crate registry; URL: their repository
   crates --brief     the same as CI runs it: the packages are only checked";
 
