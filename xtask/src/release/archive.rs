@@ -24,7 +24,7 @@ pub(super) fn write(
         files::copy(&contents.share(program), &top.join("share"))?;
     }
     files::copy(&contents.licenses(), &top.join("share/doc/raftd"))?;
-    for file in ["raftd.service", "raftd.default"] {
+    for file in ["README", "raftd.service", "raftd.default"] {
         files::copy(&contents.root.join("dist").join(file), &top.join(file))?;
     }
     let mut tar = Tar::new(contents.time);

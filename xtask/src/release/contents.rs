@@ -89,10 +89,10 @@ impl Contents {
     fn collect_documents(&self) -> Result<(), Box<dyn Error>> {
         // The errors of the programs name pages of the manual.
         let documents = self.share("raftd").join("doc/raftd");
-        for path in files::walk(&self.root.join("docs"))? {
-            if path.extension().is_some_and(|extension| extension == "md") {
-                files::copy(&path, &documents.join(path.strip_prefix(&self.root)?))?;
-            }
+        files::copy(&self.root.join("docs"), &documents.join("docs"))?;
+        for program in PROGRAMS {
+            let readme = self.share(program).join("doc").join(program).join("README");
+            files::copy(&self.root.join("dist/README"), &readme)?;
         }
         for name in ["alerts.yml", "dashboard.json"] {
             let source = self.root.join("docs/server/monitoring").join(name);
