@@ -13,6 +13,8 @@ mod args;
 mod backup_file;
 mod client;
 mod commands;
+#[cfg(test)]
+mod docs_tests;
 mod endpoint;
 mod error;
 mod input;

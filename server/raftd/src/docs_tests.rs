@@ -1,74 +1,20 @@
 //! Checks the manual's generated pages, and the messages that it quotes, against the server.
-//!
-//! If a generated page is out of date, its test fails and prints the command that regenerates it.
+
+mod pages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 use std::sync::Arc;
-use std::{env, fs};
 
 use raft_runtime::{Loopback, MemoryStorage, Raft, RaftConfig};
 
+use self::pages::{check_page, docs, linked};
 use crate::config::{Group, Row, Support, WORKING, rows};
 use crate::member::state_machine::Machine;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::rejected_clients::Refusals;
-
-/// The line of a page below which everything is generated.
-const MARK: &str = "<!-- Generated from here on: see server/raftd/src/docs_tests.rs -->\n";
-/// Set when the pages are to be written.
-const VARIABLE: &str = "WRITE_PAGES";
-const COMMAND: &str = "WRITE_PAGES=1 cargo test -p raftd --lib docs_tests";
-
-fn docs() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference")
-}
-
-/// Compares the generated part of a page with what it should be, or writes it.
-fn check_page(name: &str, generated: &str) {
-    let path = docs().join(name);
-    let page = fs::read_to_string(&path).unwrap();
-    let (written, found) = page.split_once(MARK).expect("the page has the mark");
-    if env::var_os(VARIABLE).is_some() {
-        fs::write(&path, format!("{written}{MARK}{generated}")).unwrap();
-    } else {
-        assert!(found == generated, "{name} is out of date; regenerate it with\n{COMMAND}");
-    }
-}
-
-/// Converts a help text to Markdown. Flags, paths, URLs, and 'quoted values' become code, and
-/// pointers to the manual become links.
-fn linked(help: &str) -> String {
-    let mut is_quoted = false;
-    let words = help.split(' ').map(|word| {
-        let text = word.trim_end_matches(['.', ',', ';', ':']);
-        let end = &word[text.len()..];
-        if let Some(target) = text.strip_prefix("docs/") {
-            format!("{}{end}", link(target))
-        } else if text.starts_with("--") || text.starts_with(['/', '_']) || text.contains("://") {
-            format!("`{text}`{end}")
-        } else if is_quoted || text.starts_with('\'') {
-            is_quoted = !text.ends_with('\'');
-            word.replace('\'', "`")
-        } else {
-            word.to_owned()
-        }
-    });
-    words.collect::<Vec<_>>().join(" ")
-}
-
-/// Returns a link from a reference page to `target`, such as `server/disks.md#sync-modes`. The link
-/// text is the page's title in the table of contents.
-fn link(target: &str) -> String {
-    let page = target.split_once('#').map_or(target, |(page, _)| page);
-    let contents = fs::read_to_string(docs().join("../SUMMARY.md")).unwrap();
-    let suffix = format!("]({page})");
-    let title =
-        contents.lines().find_map(|line| line.strip_suffix(suffix.as_str())?.split_once('['));
-    let (_, title) = title.unwrap_or_else(|| panic!("{page} is not in the table of contents"));
-    format!("[{title}](../{target})")
-}
 
 /// Turns the reason for an unsupported flag, which normally ends a warning, into a sentence.
 fn sentence(reason: &str) -> String {
@@ -232,6 +178,37 @@ fn the_page_of_metrics_is_that_of_the_program() {
     let shown = page.lines().filter(|line| line.starts_with("| `")).count();
     assert_eq!(shown, families.len(), "every family has a prefix that is listed above");
     check_page("metrics.md", &page);
+}
+
+/// Replaces each template, such as `{{ $labels.job }}` or `{{ $value }}`, with `JOB` or `VALUE`.
+fn with_placeholders(summary: &str) -> String {
+    let mut parts = summary.split("{{ $");
+    let mut text = parts.next().unwrap().to_owned();
+    for part in parts {
+        let (template, rest) = part.split_once(" }}").unwrap();
+        let name = template.trim_start_matches("labels.").split(' ').next().unwrap();
+        write!(text, "`{}`{rest}", name.to_uppercase()).unwrap();
+    }
+    text
+}
+
+#[test]
+fn the_page_of_alerts_is_that_of_the_rules() {
+    let rules = fs::read_to_string(docs().join("../server/monitoring/alerts.yml")).unwrap();
+    let mut page = String::new();
+    for rule in rules.split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap();
+        let field = |key: &str| {
+            let value = rule.lines().find_map(|line| line.trim().strip_prefix(key));
+            value.unwrap_or_else(|| panic!("{name} has no {key}")).trim().trim_matches('"')
+        };
+        let anchor = format!("/alerts.md#{}", name.to_lowercase());
+        assert!(field("description:").ends_with(&anchor), "{name} must point to its section");
+        let (severity, summary) = (field("severity:"), with_placeholders(field("summary:")));
+        let remedy = linked(field("remedy:"));
+        writeln!(page, "\n## {name}\n\n`{severity}`: {summary}.\n\n{remedy}").unwrap();
+    }
+    check_page("alerts.md", &page);
 }
 
 /// The text of all sources below a directory, with multi-line strings joined.
