@@ -267,13 +267,13 @@ async fn version_sends_no_request() {
 
 #[tokio::test]
 async fn status_calls_every_endpoint_and_reports_unreachable_ones() {
-    // Like version 0.3, these servers send neither their name nor their version with the status.
+    // Like etcd, these servers send neither their name nor their version with the status.
     let members = vec![Member { id: 2, name: "n2".to_owned(), ..Member::default() }];
     let one = Server::start().await.with_members(members.clone());
     let two = Server::start().await.with_members(members);
     let (_socket, away) = refusing();
     let endpoints = [&one.endpoint()[..], &away, &two.endpoint()];
-    for (command, more) in [(&["endpoint", "status"][..], ""), (&["status"], ", n2, 0.3.0")] {
+    for (command, more) in [(&["endpoint", "status"][..], ""), (&["status"], ", n2, ")] {
         let ended = run_at(&endpoints, command).await;
         let row = format!("2, 3.6.14, , 0 B, 0 B, 0%, 0 B, true, false, 0, 0, 0, , , false{more}");
         assert_eq!(ended.stdout, format!("{}, {row}\n{}, {row}\n", endpoints[0], endpoints[2]));

@@ -53,7 +53,7 @@ pub(super) fn check(builder: &AmazonS3Builder) -> Result<Duration, String> {
         require_tls(builder)?;
     }
     let time = value(&Key::Client(ClientConfigKey::Timeout)).unwrap_or_default();
-    // Version 0.2 ignored this variable, so a value that is meant for another program is no error.
+    // The variable may be meant for another program, so a value in another format is no error.
     let time = humantime::parse_duration(&time).unwrap_or_default();
     Ok(time.clamp(Duration::from_secs(30), Duration::from_hours(1)))
 }

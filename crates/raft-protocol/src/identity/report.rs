@@ -78,11 +78,11 @@ pub(crate) struct Report {
     /// Present only in a leader's report to a node that it replicates to.
     pub(crate) offer: Option<Offer>,
     /// The voters that the sender cannot count on: with an offer those that are unhealthy, and
-    /// in another answer those that have not answered it lately. Version 0.2 names none.
+    /// in another answer those that have not answered it lately.
     pub(crate) out_of_reach: Vec<NodeId>,
     /// The settings of the sender, which a leader without its own follows.
     pub(crate) healing: Option<Healing>,
-    /// Round trips and the last move of the leader. Versions before 0.4 send none.
+    /// Round trips and the last move of the leader.
     pub(crate) placement: Option<News>,
     /// Whether the sender hears a leader, and its log isn't proven wrong.
     pub(crate) is_led: bool,

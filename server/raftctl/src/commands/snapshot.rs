@@ -87,7 +87,7 @@ pub(crate) struct SaveArgs {
     format: BackupFormat,
 }
 
-/// The format of a saved backup. Servers before version 0.2 always send raftd's.
+/// The format of a saved backup.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum BackupFormat {
     Etcd,

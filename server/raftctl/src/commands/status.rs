@@ -1,9 +1,9 @@
 //! `status`: the output of `endpoint status`, plus each member's name and raftd version, and the
 //! cluster's health as that member has worked it out.
 //!
-//! Since version 0.4, a member sends its name and version with its status. Older members and etcd
-//! don't, so they are asked for their member list and their `/version` page instead. The health
-//! comes only from version 0.5 and later, and nothing here guesses it for the others.
+//! A `raftd` member sends its name and version with its status. etcd doesn't, so its name comes
+//! from its member list. The health comes only from version 0.5 and later, and nothing here guesses
+//! it for the others.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -137,14 +137,8 @@ fn identity_in(response: &Response<StatusResponse>) -> Option<Identity> {
 }
 
 async fn look_up(to: Connection) -> Result<Identity, Status> {
-    let (name, raftd_version) = tokio::join!(
-        timeout(LOOKUP_TIME_MAX, listed_name(to.clone_handle())),
-        timeout(LOOKUP_TIME_MAX, published_version(to)),
-    );
-    Ok(Identity {
-        name: name.ok().flatten().unwrap_or_default(),
-        raftd_version: raftd_version.ok().flatten().unwrap_or_default(),
-    })
+    let name = timeout(LOOKUP_TIME_MAX, listed_name(to)).await;
+    Ok(Identity { name: name.ok().flatten().unwrap_or_default(), raftd_version: String::new() })
 }
 
 async fn listed_name(to: Connection) -> Option<String> {
@@ -152,9 +146,4 @@ async fn listed_name(to: Connection) -> Option<String> {
     let list = to.cluster().member_list(request).await.ok()?.into_inner();
     let id = list.header?.member_id;
     list.members.into_iter().find(|member| member.id == id).map(|member| member.name)
-}
-
-async fn published_version(to: Connection) -> Option<String> {
-    let page: Value = serde_json::from_slice(&to.page("/version").await.ok()?).ok()?;
-    page["raftd"].as_str().map(str::to_owned)
 }

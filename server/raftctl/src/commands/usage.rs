@@ -83,9 +83,7 @@ fn explained<T>(answer: Result<Response<T>, Status>) -> Result<T, Status> {
         if status.code() != Code::Unimplemented {
             return status;
         }
-        Status::unimplemented(
-            "this command needs raftd 0.3.0 or later; it doesn't work with etcd or an older raftd",
-        )
+        Status::unimplemented("this command needs raftd; it doesn't work with etcd")
     })
 }
 
@@ -154,6 +152,6 @@ READS  WRITES  FAILED  KEYS  RECEIVED  SENT  ADDRESS  USER
     #[test]
     fn a_server_without_the_service_is_explained() {
         let status = explained::<()>(Err(Status::unimplemented("unknown service"))).unwrap_err();
-        assert!(status.message().contains("needs raftd 0.3.0"));
+        assert!(status.message().contains("needs raftd"));
     }
 }

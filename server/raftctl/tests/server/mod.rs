@@ -218,7 +218,6 @@ impl Server {
             "raft.v1.Membership" => MembershipServer::new(self).call(request).await,
             // A login never finishes, as on a member without a quorum.
             "etcdserverpb.Auth" => std::future::pending().await,
-            "version" => Ok(http::Response::new(Body::new(r#"{"raftd":"0.3.0"}"#.to_owned()))),
             other => Ok(Status::unimplemented(other).into_http()),
         }
     }

@@ -80,7 +80,7 @@ impl RevisionMirror<'_> {
             if error.status().is_none_or(|status| status.code() != Code::Unimplemented) {
                 return CliError::Call(error);
             }
-            let text = "--same-revisions needs raftd 0.2.0 or later as the destination";
+            let text = "--same-revisions needs raftd as the destination";
             CliError::Differs(format!("{text}: {error}"))
         })?;
         self.copied.set(revision);

@@ -35,7 +35,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::rules::Rules;
 pub(super) use self::rules::admits_members;
-use super::join::{Found, add_command, ids_at, must_be_free, other_addresses, probe_all};
+use super::join::{Found, add_command, ids_at, other_addresses, probe_all};
 use super::moves::{Finding, Report};
 use super::other_clusters::Claim;
 use super::transport::member_addresses;
@@ -67,14 +67,13 @@ struct Request {
     flags_id: u64,
     #[prost(bytes = "vec", tag = "3")]
     proof: Vec<u8>,
-    /// Whether the member asks only for the id that it has. It then sends no `flags_id`, so that
-    /// version 0.2, which does not know this field, refuses it and adds no member.
+    /// Whether the member asks only for the id that it has.
     #[prost(bool, tag = "4")]
     is_lookup: bool,
     /// In a lookup: whether the asking member has data, so that an empty one has to ask it.
     #[prost(bool, tag = "5")]
     has_data: bool,
-    /// Where a member that may have moved can be found. Versions before 0.4 see a plain lookup.
+    /// Where a member that may have moved can be found.
     #[prost(message, optional, tag = "6")]
     moved: Option<Report>,
     /// Whether a member of another cluster asks for a [`Claim`]. Versions before 0.5 see a lookup.
@@ -163,7 +162,7 @@ impl Request {
     }
 
     fn lookup(config: &Config) -> Self {
-        Self { is_lookup: true, flags_id: 0, ..Self::new(config, config.member_id()) }
+        Self { is_lookup: true, ..Self::new(config, config.member_id()) }
     }
 
     /// The request of this member, without a proof.
@@ -208,12 +207,9 @@ pub(super) async fn report_move(
 /// or the reasons why it is none.
 pub(super) async fn ask_for_id(config: &Config, members: &Found) -> Result<MemberId, Vec<String>> {
     for id in ids_at(&config.initial_advertise_peer_urls, &config.initial_cluster_token) {
-        // Version 0.2 does not say that an id is taken, but the member that has it may answer.
-        if must_be_free(id, members).is_ok() {
-            let answer = ask(config, Request::new(config, id), members).await?;
-            if !answer.is_taken {
-                return Ok(answer.id.into());
-            }
+        let answer = ask(config, Request::new(config, id), members).await?;
+        if !answer.is_taken {
+            return Ok(answer.id.into());
         }
     }
     Err(vec![

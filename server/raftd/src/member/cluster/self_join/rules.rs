@@ -26,6 +26,7 @@ impl Rules<'_> {
     /// the lack of one, on either side, says nothing against a member that the cluster lists.
     pub(super) fn has_token(&self, request: &Request, urls: &[Url]) -> bool {
         let (config, token) = (self.config, &self.config.initial_cluster_token);
+        // Version 0.4 sends no `flags_id` in a lookup.
         let flags_id = if request.is_lookup { request.member.id } else { request.flags_id };
         let has = |token: &str| MemberId::of(urls, token).get() == flags_id;
         let may_have_joined = config.initial_cluster_state == ClusterState::Existing

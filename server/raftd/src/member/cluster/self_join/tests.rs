@@ -98,7 +98,7 @@ fn a_lookup_is_no_request_to_join_and_is_followed_up_unless_a_stranger_has_data(
     let config = config("auto", TWO);
     let [empty, full] =
         [false, true].map(|it| Request::decode(&lookup_request(&config, it)[..]).unwrap());
-    assert_eq!(full.flags_id, 0, "version 0.2 would add the member");
+    assert!(empty.is_lookup && full.is_lookup);
     assert!(empty.is_worth_a_survey(false) && full.is_worth_a_survey(true));
     assert!(
         !full.is_worth_a_survey(false) && !Request::new(&config, 5.into()).is_worth_a_survey(true)

@@ -36,9 +36,9 @@ pub(super) fn settings(config: &Config) -> Settings<String> {
 /// Translates a peer's response to a member that runs under the ID `own`.
 pub(super) fn response(peer: &Peer, process: &Process, own: NodeId) -> Response<String> {
     let answer = peer.answer.as_ref();
-    // Versions before 0.3 send no process number, and don't compare tokens in a lookup.
-    let current = answer.filter(|answer| answer.process != 0);
-    let token = match current {
+    // A peer that refuses our certificate sends no process number, and hasn't compared tokens.
+    let considered = answer.filter(|answer| answer.process != 0);
+    let token = match considered {
         None => Token::Unknown,
         Some(answer) if answer.id == 0 => Token::Different,
         Some(_) => Token::Same,
@@ -52,7 +52,7 @@ pub(super) fn response(peer: &Peer, process: &Process, own: NodeId) -> Response<
         is_self: peer.is(process),
         has_data: peer.may_have_data(),
         is_provisional: answer.is_some_and(|answer| answer.is_provisional),
-        has_leader: current.is_some_and(|answer| answer.has_leader),
+        has_leader: considered.is_some_and(|answer| answer.has_leader),
         token,
         our_id: with_id.and_then(|answer| NodeId::new(answer.id)),
         voters: answer.map(|answer| answer.voters.clone()).unwrap_or_default(),

@@ -12,7 +12,7 @@ fn ids(cluster: u128, is_founder: bool) -> Ids {
 }
 
 #[test]
-fn only_a_current_version_compares_tokens() {
+fn only_a_peer_that_considered_the_lookup_has_compared_tokens() {
     let token = |peer| inputs::response(&peer, &Process::new(), node(1)).token;
     assert_eq!(token(holder(2, 8)), Token::Same);
     assert_eq!(token(holder(2, 8).with(|answer| answer.id = 0)), Token::Different);
