@@ -127,7 +127,7 @@ families! {
     cluster_version: Labeled<Gauge> = Labeled::new(&["cluster_version"]), "etcd_cluster_version",
         "Always 1. The label holds the cluster version.";
     features: Labeled<Gauge> = Labeled::new(&["name", "stage"]), "etcd_server_feature_enabled",
-        "1 if the feature gate is enabled, and 0 otherwise.";
+        "Always 1, because members always compare their data.";
     client_requests: ClientVersions = ClientVersions::default(),
         "etcd_server_client_requests_total",
         "The total number of client requests per client version.";

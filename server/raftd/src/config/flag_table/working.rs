@@ -288,7 +288,8 @@ pub(super) const ROWS: &[Row] = &[
         "1000",
         "1000",
         "How long a member waits to hear from a leader before it starts an election, in \
-         milliseconds.",
+         milliseconds. It must be at least five times --heartbeat-interval and at most 50 \
+         seconds. Use the same values for both flags on all members.",
     ),
     works(
         Group::Raft,

@@ -190,7 +190,7 @@ impl RpcMetrics {
             return;
         }
         let name = "grpc_server_handling_seconds";
-        let help = "Time taken to handle gRPC calls, in seconds.";
+        let help = "Time taken to handle gRPC calls, in seconds. Needs --metrics=extensive.";
         out.head(name, help, FamilyKind::Histogram);
         for method in self.methods.values() {
             method.seconds.iter().for_each(|times| times.write(name, &method.labels(), out));
