@@ -118,7 +118,7 @@ groups:
         annotations:
           summary: "member {{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind the leader"
           description: "The member can't keep up with the rate of writes. Compare its disk and network latency with the other members'. See docs/reference/alerts.md#raftmemberbehind"
-          remedy: "If you just started the member, it's probably still catching up and needs no action. See docs/server/disks.md#catching-up."
+          remedy: "If you just started the member, it's probably still catching up and needs no action. See docs/server/catching-up.md."
 
       # A member in a distant region is always slow, so the rule ignores members that have been slow
       # for most of the last day.
@@ -149,7 +149,7 @@ groups:
         annotations:
           summary: "writes to {{ $labels.job }} are taking {{ $value | humanizeDuration }} to commit"
           description: "The 99th percentile of commit latency on {{ $labels.instance }} is above 500 ms. Check the write stages on the dashboard to see whether disks or the network are slow. See docs/reference/alerts.md#raftcommitslow"
-          remedy: "See docs/server/monitoring.md#find-out-why-writes-are-slow."
+          remedy: "See docs/server/slow-writes.md."
 
       - alert: RaftSyncSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(raft_sync_seconds_bucket[5m]))) > 0.1 or max by (job, instance) (raftd_disk_is_slow) == 1
@@ -179,7 +179,7 @@ groups:
         annotations:
           summary: "the {{ $labels.queue }} queue on {{ $labels.instance }} is nearly full"
           description: "The queue is {{ $value | humanizePercentage }} full. At its limit, the member rejects requests or stops reading from its peers. Check the write stages on the dashboard to find the bottleneck. See docs/reference/alerts.md#raftqueuenearlyfull"
-          remedy: "If the queue is `apply`, the state machine is slow. If it's `forwarded`, the connection to the leader is slow, and if it's `inbox_bulk`, this member is slower than the leader. If it's `admission` or `uncommitted`, writes arrive faster than they're committed, so see docs/server/monitoring.md#find-out-why-writes-are-slow."
+          remedy: "If the queue is `apply`, the state machine is slow. If it's `forwarded`, the connection to the leader is slow, and if it's `inbox_bulk`, this member is slower than the leader. If it's `admission` or `uncommitted`, writes arrive faster than they're committed, so see docs/server/slow-writes.md."
 
       - alert: RaftProposalsFail
         expr: increase(raft_proposals_failed_total[15m]) > 100
@@ -266,7 +266,7 @@ groups:
         annotations:
           summary: "member {{ $labels.instance }} of {{ $labels.job }} can't catch up with the leader"
           description: "The member is out of disk space, can't fetch a snapshot, or can't keep up with writes. Check its log for the reason. See docs/reference/alerts.md#raftmembercannotcatchup"
-          remedy: "See docs/server/disks.md#catching-up."
+          remedy: "See docs/server/catching-up.md."
 
       - alert: RaftMajorityEmpty
         expr: max by (job) (raft_trouble{kind="majority_empty"}) == 1
@@ -341,7 +341,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found corrupted values on its disk"
           description: "Check the member's disk. Its log lists the corrupted files and any keys that couldn't be repaired from another member. See docs/reference/alerts.md#raftdvaluesdamaged"
-          remedy: "If `raftd_value_damaged` stays above 0, the member couldn't repair some values. See docs/server/repair.md#corrupted-values."
+          remedy: "If `raftd_value_damaged` stays above 0, the member couldn't repair some values. See docs/server/corrupted-values.md."
 
       - alert: RaftdIndexNearlyFull
         expr: raftd_index_bytes / raftd_index_max_bytes > 0.9
@@ -351,7 +351,7 @@ groups:
         annotations:
           summary: "the key index on {{ $labels.instance }} is near its memory limit"
           description: "Writes will be rejected when the index reaches its limit. Delete keys and compact old revisions, or give the members more memory. See docs/reference/alerts.md#raftdindexnearlyfull"
-          remedy: "See docs/server/sizing.md#limit-the-size-of-the-index."
+          remedy: "See docs/server/value-files.md#limit-the-size-of-the-index."
 
       - alert: RaftdBackupsLag
         expr: raftd_backup_lag_seconds > 60 or increase(raftd_backup_failures_total[10m]) > 20
@@ -381,4 +381,4 @@ groups:
         annotations:
           summary: "a certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "Renew the certificate {{ $labels.common_name }} in {{ $labels.file }}. TLS connections that depend on it will fail once it expires. See docs/reference/alerts.md#raftdcertificateexpires"
-          remedy: "See docs/server/tls.md#renew-certificates."
+          remedy: "See docs/server/certificates.md#renew-certificates."
