@@ -136,7 +136,7 @@ fn files_in(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn copy_tree(from: &Path, to: &Path) {
+pub(crate) fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for file in files_in(from) {
         let copy = to.join(file.file_name().unwrap());

@@ -7,13 +7,15 @@ use std::time::Duration;
 use raft_runtime::port::RefusalCode;
 use raft_runtime::remote::{Action, Caller, Client, Listener, Queries};
 use raft_runtime::{
-    Consistency, Context, FileStorage, GroupHost, GroupId, MemoryStorage, Protection, Raft,
-    RaftConfig, Replicated, State, TcpConfig, TcpTransport, Tls, probe,
+    Consistency, Context, FileStorage, GroupHost, GroupId, MemoryStorage, NodeId, Protection, Raft,
+    RaftConfig, Replicated, State, TcpConfig, TcpTransport, Tls, Trouble, probe,
 };
 use raft_tests::{Ports, eventually};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
 };
+
+use crate::automatic_restore::copy_tree;
 
 #[derive(Clone, Default, Hash, serde::Serialize, serde::Deserialize)]
 struct Counter(u64);
@@ -225,6 +227,65 @@ async fn an_unknown_caller_holds_up_a_sole_voter_only_before_its_election() {
     eventually("node 1 leads", async || member.raft().leader().ok_or("it waits")).await;
     member.propose(1).await.unwrap();
     member.raft().shutdown().await;
+}
+
+/// The copy of node 1's disk has never heard of node 2, and nothing in the certificate of node 2
+/// identifies it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_member_stops_a_sole_voter_that_leads_from_an_old_copy_without_being_let_in() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::lease());
+    let root = Authority::new(dir.path(), "root", None);
+    let [first, second] = [0, 1].map(|index| format!("127.0.0.1:{}", ports.peer(index)));
+    let (later, address) = (NodeId::new(2).unwrap(), second.replace("127.0.0.1", "localhost"));
+    let run = |config: RaftConfig, disk: &str, transport: TcpTransport| {
+        let node = Raft::builder(config).storage(FileStorage::open(dir.path().join(disk)).unwrap());
+        node.transport(transport).replicate(Counter::default()).unwrap()
+    };
+    let start_first = |disk: &str| {
+        let config = RaftConfig::new(1, vec![]).with_addresses([(1, first.clone())]);
+        run(config, disk, transport(&first, for_host(&root, "first", "127.0.0.1")))
+    };
+    let start_second = || {
+        let config = RaftConfig::join_at(2, address.clone());
+        run(config, "second", transport(&second, for_host(&root, "second", "localhost")))
+    };
+
+    let alone = start_first("first");
+    alone.propose(1).await.unwrap();
+    alone.raft().shutdown().await;
+    drop(alone);
+    copy_tree(&dir.path().join("first"), &dir.path().join("copy"));
+
+    let grown = [start_first("first"), start_second()];
+    grown[0].propose(1).await.unwrap();
+    grown[0].raft().add_member(later, address.clone()).await.unwrap();
+    eventually("node 2 votes", async || {
+        let membership = grown[1].raft().membership().await;
+        (membership.is_voter(later) && !membership.is_joint()).then_some(()).ok_or("it doesn't")
+    })
+    .await;
+    // With the second write, node 2 records on its disk that the change is committed.
+    for _ in 0..2 {
+        eventually("the grown group commits", async || grown[1].propose(1).await).await;
+    }
+    for node in grown {
+        node.raft().shutdown().await;
+    }
+
+    let old = start_first("copy");
+    old.propose(1).await.unwrap();
+    let caller = start_second();
+    eventually("node 1 stops serving", async || {
+        let troubles = old.raft().troubles();
+        let has_noticed = troubles.contains(&Trouble::MissingWrites { holder: later });
+        has_noticed.then_some(()).ok_or_else(|| format!("{troubles:?}"))
+    })
+    .await;
+    old.propose(1).await.unwrap_err();
+    assert!(!old.raft().metrics().network().peers.contains_key(&later));
+    for node in [caller, old] {
+        node.raft().shutdown().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
