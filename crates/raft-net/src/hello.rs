@@ -64,6 +64,8 @@ pub(crate) struct Hello {
     /// The version of its application; 0 if it announces none.
     pub(crate) application_version: u32,
     pub(crate) installation: Installation,
+    /// What [`Directory::evidence_for`](crate::Directory::evidence_for) returned. Usually empty.
+    pub(crate) evidence: Bytes,
 }
 
 /// The fingerprints of the settings that tell one installation from another. Zero stands for a
@@ -81,8 +83,12 @@ impl Installation {
 
     fn encode(self, out: &mut BytesMut) {
         if self != Self::UNKNOWN {
-            self.0.into_iter().for_each(|fingerprint| put_varint(out, fingerprint));
+            self.encode_even_if_unknown(out);
         }
+    }
+
+    fn encode_even_if_unknown(self, out: &mut BytesMut) {
+        self.0.into_iter().for_each(|fingerprint| put_varint(out, fingerprint));
     }
 
     fn decode(reader: &mut Reader) -> Result<Self, CodecError> {
@@ -147,7 +153,13 @@ impl Hello {
         out.put_u8(self.purpose.to_byte());
         put_text(&self.address, out);
         put_varint(out, self.application_version.into());
-        self.installation.encode(out);
+        if self.evidence.is_empty() {
+            self.installation.encode(out);
+        } else {
+            self.installation.encode_even_if_unknown(out);
+            put_varint(out, self.evidence.len() as u64);
+            out.put_slice(&self.evidence);
+        }
     }
 
     /// Decodes the body of the frame. Additional bytes are ignored: they belong to later versions.
@@ -165,7 +177,18 @@ impl Hello {
             .map_err(|_| CodecError::Invalid(APPLICATION_VERSION, application))?;
         let versions = VersionRange { min, max };
         let installation = Installation::decode(&mut reader)?;
-        Ok(Self { versions, identity, to, purpose, address, application_version, installation })
+        let evidence =
+            if reader.remaining() == 0 { Bytes::new() } else { reader.bytes("evidence")? };
+        Ok(Self {
+            versions,
+            identity,
+            to,
+            purpose,
+            address,
+            application_version,
+            installation,
+            evidence,
+        })
     }
 }
 
@@ -399,7 +422,16 @@ mod tests {
         let purpose = Purpose::Messages(Class::Bulk);
         let versions = VersionRange::SPOKEN;
         let installation = Installation::UNKNOWN;
-        Hello { versions, identity, to, purpose, address, application_version: 300, installation }
+        Hello {
+            versions,
+            identity,
+            to,
+            purpose,
+            address,
+            application_version: 300,
+            installation,
+            evidence: Bytes::new(),
+        }
     }
 
     fn bytes(encode: impl FnOnce(&mut BytesMut)) -> Bytes {
@@ -417,7 +449,9 @@ mod tests {
         let fetching = Hello { purpose: Purpose::Chunks, ..hello() };
         assert_eq!(Hello::decode(bytes(|out| fetching.encode(out))), Ok(fetching));
         let installation = Installation([u64::MAX, 0]);
-        let newest = Hello { installation, ..hello() };
+        let refused = Hello { evidence: "evidence".into(), ..hello() };
+        assert_eq!(Hello::decode(bytes(|out| refused.encode(out))), Ok(refused.clone()));
+        let newest = Hello { installation, ..refused };
         let longer = bytes(|out| {
             newest.encode(out);
             out.put_slice(b"later");

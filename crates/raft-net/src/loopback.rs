@@ -196,6 +196,7 @@ impl Hub {
             address: String::new(),
             application_version: dialer.application_version,
             installation: Installation::UNKNOWN,
+            evidence: Bytes::new(),
         };
         match check_hello(
             &hello,

@@ -218,6 +218,14 @@ pub trait Directory: Send + Sync {
     /// that's starting learns from such calls that its group may exist without it.
     fn handle_refused_caller(&self, caller: Identity, address: &str, refusal: &crate::Refusal);
 
+    /// Returns what this node can show to `node`, which has refused its certificate, to prove that
+    /// `node` runs on an old copy of its disk. The result is empty, or has at most 512 bytes.
+    fn evidence_for(&self, node: NodeId) -> Bytes;
+
+    /// Reports the [evidence](Self::evidence_for) of a caller whose certificate is refused. Anyone
+    /// who has a certificate from the CA can send these bytes.
+    fn handle_evidence(&self, caller: NodeId, evidence: Bytes);
+
     /// Reports an incoming connection whose TLS settings don't fit this node's.
     fn handle_failed_handshake(&self, failure: raft_core::FailedHandshake);
 }

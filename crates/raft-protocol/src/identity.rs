@@ -22,6 +22,7 @@ mod address;
 mod calls;
 mod founding;
 pub(crate) mod gate;
+mod growth;
 mod leader;
 mod note;
 mod peer_view;
@@ -42,6 +43,7 @@ use alloc::vec::Vec;
 
 pub use self::calls::{FailedHandshake, REFUSED_CALL_TIME};
 pub use self::founding::Founding;
+pub use self::growth::GrowthEvidence;
 pub use self::trouble::{Extent, Trouble};
 pub(crate) use self::verdict::{Findings, Verdict};
 

@@ -162,7 +162,9 @@ pub use self::id::{
     ClusterId, Epoch, GroupId, HistoryId, Identity, Incarnation, Index, NodeId, Peer, Round,
     SnapshotId, Term, Ticket, WriteId,
 };
-pub use self::identity::{Extent, FailedHandshake, Founding, REFUSED_CALL_TIME, Trouble};
+pub use self::identity::{
+    Extent, FailedHandshake, Founding, GrowthEvidence, REFUSED_CALL_TIME, Trouble,
+};
 pub use self::log::{Log, MissingEntry, Tail};
 pub use self::membership::{Member, Membership, RemovalKind};
 pub use self::message::{

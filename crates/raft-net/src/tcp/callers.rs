@@ -16,7 +16,8 @@
 //! certificate that could be a node's, but serves no snapshots on that basis.
 //!
 //! A sole voter whose disk is a copy from before its group grew has nobody to ask. It refuses its
-//! later peers like any application, but the [`Directory`] learns of their calls.
+//! later peers like any application, but the [`Directory`] learns of their calls. A refused peer
+//! adds evidence to its next hello, from which the voter can tell that its disk is old.
 //!
 //! None of this applies if [`Tls`](crate::Tls) lists the allowed names or skips the check. Callers
 //! then have no [`CallerCertificate`].
@@ -35,6 +36,7 @@ use tokio::time::{Instant, timeout};
 
 use super::guest::GUEST_NODE;
 use super::installation::OtherClusterHandler;
+use super::peer::Peer;
 use super::probe::ask_for_addresses;
 use super::{LocalNode, TcpTransport, now};
 use crate::hello::{Hello, Purpose, Refusal, RefusalCode};
@@ -194,7 +196,25 @@ impl LocalNode {
         if is_identified || self.is_vouched_for(node, certificate).await {
             return Ok(());
         }
+        // The members of a clone with other secrets have the same evidence as our own.
+        if let Some(directory) = self.hooks.directory.get()
+            && !hello.evidence.is_empty()
+            && !hello.installation.differs_from(self.installation)
+        {
+            directory.handle_evidence(node, hello.evidence.clone());
+        }
         Err(self.refusal(node, certificate, &recorded))
+    }
+
+    /// The evidence for a hello to `peer`, which is empty unless it has refused our certificate.
+    pub(super) fn evidence_for(&self, peer: &Peer) -> Bytes {
+        let code = peer.counters().refused_by.as_ref().map(|refusal| refusal.last.code);
+        match self.hooks.directory.get() {
+            Some(directory) if code == Some(RefusalCode::Certificate) => {
+                directory.evidence_for(peer.node)
+            }
+            Some(_) | None => Bytes::new(),
+        }
     }
 
     /// Refuses a peer whose application is too old for this one.

@@ -170,6 +170,7 @@ pub(super) async fn connect_for(
         address: local.announced().await,
         application_version: local.application_version.load(Ordering::Relaxed),
         installation: local.installation,
+        evidence: local.evidence_for(peer),
     };
     let limit = local.config.handshake_time_max;
     if let Some(client) = &local.client {

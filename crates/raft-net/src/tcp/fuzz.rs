@@ -110,8 +110,16 @@ pub async fn dial(me: Identity, to: NodeId, purpose: u8, bytes: &[u8]) -> Heard 
     let purpose = Purpose::from_byte(purpose % 3).expect("there are three");
     let (versions, address) = (VersionRange::SPOKEN, String::new());
     let (application_version, installation) = (0, Installation::UNKNOWN);
-    let hello =
-        Hello { versions, identity: me, to, purpose, address, application_version, installation };
+    let hello = Hello {
+        versions,
+        identity: me,
+        to,
+        purpose,
+        address,
+        application_version,
+        installation,
+        evidence: bytes::Bytes::new(),
+    };
     let mut stream = join(bytes, sink());
     let limit = config.handshake_time_max;
     let Ok(Ok(welcome)) = client_handshake(&mut stream, &hello, limit).await else { return heard };

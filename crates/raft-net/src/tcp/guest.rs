@@ -42,6 +42,7 @@ pub async fn request_as_guest(
         address: String::new(),
         application_version: 0,
         installation: Installation::UNKNOWN,
+        evidence: Bytes::new(),
     };
     let connected = connect_by(&security, address, PacketSize::Large, &hello, limit).await;
     let (stream, welcome) = connected.map_err(|error| io::Error::other(error.to_string()))?;

@@ -272,7 +272,16 @@ mod tests {
         let (versions, address) = (VersionRange::SPOKEN, String::new());
         let purpose = Purpose::Messages(Class::Control);
         let installation = Installation::UNKNOWN;
-        Hello { versions, identity, to, purpose, address, application_version: 2, installation }
+        Hello {
+            versions,
+            identity,
+            to,
+            purpose,
+            address,
+            application_version: 2,
+            installation,
+            evidence: Bytes::new(),
+        }
     }
 
     fn welcome(version: u8, identity: Identity) -> Welcome {

@@ -112,6 +112,7 @@ mod tests {
             address: String::new(),
             application_version: 0,
             installation: Installation(fingerprints),
+            evidence: bytes::Bytes::new(),
         }
     }
 

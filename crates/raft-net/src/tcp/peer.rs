@@ -377,6 +377,7 @@ mod tests {
             address: address.to_owned(),
             application_version: 0,
             installation: Installation::UNKNOWN,
+            evidence: bytes::Bytes::new(),
         }
     }
 

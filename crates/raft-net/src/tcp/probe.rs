@@ -10,7 +10,7 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::Buf as _;
+use bytes::{Buf as _, Bytes};
 use raft_core::codec::Reader;
 use raft_core::{ClusterId, Identity, Incarnation, NodeId, Peer};
 
@@ -175,6 +175,7 @@ async fn send_probe(
         address: String::new(),
         application_version: 0,
         installation: Installation::UNKNOWN,
+        evidence: Bytes::new(),
     };
     let answered = within(limit, handshake::exchange_hello(&mut stream, &hello));
     answered.await.map_err(DialError::Handshake)

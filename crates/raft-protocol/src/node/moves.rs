@@ -17,8 +17,8 @@ use super::RaftNode;
 use crate::identity::report::{Nonce, Report};
 use crate::node_map::NodeMap;
 use crate::{
-    Body, EntryId, FetchEntryResponse, Found, Index, Membership, Message, NodeId, Notice, Peer,
-    RefusalReason, Time,
+    Body, EntryId, FetchEntryResponse, Found, GrowthEvidence, Index, Membership, Message, NodeId,
+    Notice, Peer, RefusalReason, Time,
 };
 
 /// Where the transport has reached each peer, until that peer has shown that it's no old copy.
@@ -77,6 +77,13 @@ impl RaftNode {
     ) {
         self.advance(now);
         self.state.server.weigh_other_cluster(&mut self.out, witness, theirs, listed_as);
+    }
+
+    /// Passes on the evidence of a caller that the transport has refused. A sole voter stops
+    /// serving if the evidence proves that its disk is a copy from before the group grew.
+    pub fn handle_growth_evidence(&mut self, now: Time, caller: NodeId, evidence: &GrowthEvidence) {
+        self.advance(now);
+        self.state.server.weigh_growth(&mut self.out, caller, evidence);
     }
 
     /// Whether a message may come from the copy that a member has left behind, and must be dropped.

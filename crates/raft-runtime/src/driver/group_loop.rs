@@ -375,6 +375,7 @@ impl GroupLoop {
                 self.note_start_decision(may_bootstrap, obstacle);
             }
             Input::RefusedCall(obstacle) => self.note_refused_call(now, obstacle),
+            Input::Evidence(from, shown) => self.node.handle_growth_evidence(now, from, &shown),
             Input::AskIfRemoved(node) => self.node.ask_if_removed(now, node),
             Input::OtherCluster(claim) => self.weigh_other_cluster(now, &claim),
             Input::DiskFailed(error) => return Err(Halted::Storage(error)),

@@ -3,13 +3,15 @@
 
 use std::sync::Arc;
 
-use raft_core::{EntryId, Identity, NodeId, Status};
+use bytes::Bytes;
+use raft_core::{EntryId, GrowthEvidence, Identity, NodeId, Status};
 use raft_host::start::{CallerData, FailedHandshake};
 use raft_net::{Directory, Refusal, RefusalCode};
 
 use crate::driver::registry::Registry;
 use crate::driver::running::Running;
 use crate::node::builder::Procedure;
+use crate::random::random_u64;
 use crate::shared::input::Input;
 
 /// The groups and the catalog of the node `me`.
@@ -67,6 +69,24 @@ impl Directory for NodeDirectory {
         }
     }
 
+    fn evidence_for(&self, node: NodeId) -> Bytes {
+        // A hello has room for one group, so each call starts looking at a random one.
+        let groups = self.registry.running();
+        let drawn = random_u64().unwrap_or_default().checked_rem(groups.len() as u64);
+        let start = usize::try_from(drawn.unwrap_or_default()).unwrap_or_default();
+        let evidence = groups[start..].iter().chain(&groups[..start]).find_map(|running| {
+            let status = running.shared.status.borrow();
+            GrowthEvidence::new(running.group, &status.membership, status.commit_index, node)
+        });
+        evidence.as_ref().map(GrowthEvidence::encode).unwrap_or_default()
+    }
+
+    fn handle_evidence(&self, caller: NodeId, evidence: Bytes) {
+        if let Ok(evidence) = GrowthEvidence::decode(evidence) {
+            self.registry.send(evidence.group(), Input::Evidence(caller, Box::new(evidence)));
+        }
+    }
+
     fn handle_failed_handshake(&self, failure: FailedHandshake) {
         self.registry.callers.lock().note_failed_handshake(failure);
         if let Some(procedure) = &self.procedure {
@@ -88,8 +108,8 @@ impl NodeDirectory {
     /// Prolongs the wait of a sole voter that is still giving later members time to call.
     ///
     /// Such a call would show that its disk is an old copy. We can't let this caller in to find
-    /// out, and we can't rule it out either. Once the voter has been elected, calls are only
-    /// refused, so that no caller can stop a running group.
+    /// out, and we can't rule it out either. Once the voter has been elected, only
+    /// [`GrowthEvidence`] counts, so that a certificate alone can't stop a running group.
     fn hold_sole_voters(&self, node: NodeId, address: &str, refusal: &Refusal) {
         let (registry, me) = (&self.registry, self.me.peer.node);
         // A host that knows other nodes hears of later ones through its catalog.

@@ -81,6 +81,8 @@ pub(crate) enum Input {
     },
     /// The transport has refused a caller that may be a later member. The text is for the operator.
     RefusedCall(String),
+    /// A caller that the transport has refused, and its evidence that this disk is an old copy.
+    Evidence(NodeId, Box<raft_core::GrowthEvidence>),
     /// Asks the replica to find out from this node, which isn't a peer, whether it was removed.
     AskIfRemoved(NodeId),
     /// A member of a cluster with another ID, its membership, and the ID that this node has there.

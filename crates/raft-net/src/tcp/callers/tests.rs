@@ -101,6 +101,7 @@ async fn call(
         address: address(host),
         application_version: 0,
         installation: Installation::UNKNOWN,
+        evidence: Bytes::new(),
     };
     let security = TransportSecurity::open(&Protection::Tls(tls.clone())).unwrap();
     let at = to.local_addr().unwrap().to_string();

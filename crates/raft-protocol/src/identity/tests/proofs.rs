@@ -44,6 +44,39 @@ fn with_note_of(state: &mut ServerState) -> Restored {
     Restored { created: Some(note), ..disk_of(group(3), &[at(1, 1), at(3, 3)], at(6, 3)) }
 }
 
+/// The evidence for node 1 from a member of `lineage` that has committed entry 9. Its last
+/// membership change is the entry `changed`.
+fn evidence_of(members: Membership, lineage: u128, changed: u64) -> Option<GrowthEvidence> {
+    let membership = members.led(lineage, &[at(1, 1), at(3, 2)]).brought_by(at(changed, 2));
+    let evidence = GrowthEvidence::new(crate::GroupId::ZERO, &membership, Index::new(9), n(1))?;
+    Some(GrowthEvidence::decode(evidence.encode()).unwrap())
+}
+
+#[test]
+fn a_refused_caller_stops_only_a_sole_voter_whose_log_lacks_a_committed_change() {
+    let is_stopped_by = |members: Membership, evidence: Option<GrowthEvidence>| {
+        let mut state = lacking(members.brought_by(at(4, 3)));
+        state.weigh_growth(&mut Outbox::default(), n(3), &evidence.unwrap());
+        state.is_stopped()
+    };
+    assert!(is_stopped_by(group(1), evidence_of(group(3), 7, 5)));
+    assert!(!is_stopped_by(group(1), evidence_of(group(3), 7, 3)), "the caller was removed");
+    assert!(!is_stopped_by(group(1), evidence_of(group(3), 8, 5)), "it doesn't know the lineage");
+    assert!(!is_stopped_by(group(2), evidence_of(group(3), 7, 5)), "node 1 may just be behind");
+    let with_other_disk = group(3).recording(1, Some(new_disk(1)));
+    assert!(!is_stopped_by(group(1), evidence_of(with_other_disk, 7, 5)));
+    assert_eq!(evidence_of(group(3), 7, 10), None, "the change may yet be undone");
+}
+
+#[test]
+fn a_sole_voter_whose_log_was_kept_is_not_stopped_by_later_changes_of_the_other_side() {
+    let (mut state, mut out) = (lacking(group(1).brought_by(at(1, 1))), Outbox::default());
+    state.weigh_growth(&mut out, n(2), &evidence_of(group(3), 7, 5).unwrap());
+    assert!(state.keep_log(&mut out));
+    state.weigh_growth(&mut out, n(3), &evidence_of(group(3), 7, 8).unwrap());
+    assert!(!state.is_stopped());
+}
+
 #[test]
 fn only_a_commit_that_contradicts_ours_proves_a_loss() {
     let with = |committed| Report { committed, ..member().report() };
