@@ -204,6 +204,13 @@ impl Planner<'_> {
             let cancel = change_step(group, vec![Change::Remove { node: learner }]);
             return Some(Task::Steps(vec![(leader, cancel)]));
         }
+        // The node missed a restore or a recovery, which would have discarded this replica.
+        if let Some(retired) = group.retired.get(&learner)
+            && !retired.is_in_doubt()
+        {
+            let step = self.discard(group, learner, &retired.replica, DiscardLimit::Unlimited);
+            return Some(Task::Steps(vec![(learner, step)]));
+        }
         if let Some(replica) = group.replicas.get(&learner)
             && replica.health.awaits_replaced_history
         {

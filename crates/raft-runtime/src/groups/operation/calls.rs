@@ -48,7 +48,9 @@ impl GroupHost {
     /// can then stop the node and delete its data directory.
     ///
     /// You can also drain a node that is down. When the node starts again, it deletes the replicas
-    /// that have moved.
+    /// that have moved. But if every node that it knows of is gone by then, nobody can tell it
+    /// about the drain. Delete its data directory, or call [`discard`](Self::discard) for each
+    /// replica.
     ///
     /// # Errors
     ///
