@@ -19,6 +19,7 @@ use raft_api::etcdserverpb::response_op::Response as Answer;
 use raft_api::mvccpb::KeyValue;
 use raft_api::tonic::{Code, Request, Status};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::{Instant, interval_at, sleep};
 
 use super::Api;
@@ -225,13 +226,23 @@ impl Waiter {
                 Op::RequestDeleteRange(pb::DeleteRangeRequest { key, ..Default::default() });
             // The lease outlives an overload, so a refused deletion would leave a lock that nobody
             // holds. After any other failure, the key ends with its lease.
-            while let Err(status) = api.execute(&origin, Some(same.clone()), [delete.clone()]).await
-                && EtcdError::from_status(&status) == Some(EtcdError::TooManyRequests)
-                && !*api.0.stopping.borrow()
-            {
-                sleep(api.0.config.heartbeat_interval).await;
-            }
+            let attempt = || api.execute(&origin, Some(same.clone()), [delete.clone()]);
+            retry_while_overloaded(api.0.config.heartbeat_interval, &api.0.stopping, attempt).await;
         })
+    }
+}
+
+/// Retries a request for as long as an overload refuses it, unless the member is stopping.
+async fn retry_while_overloaded<T, F: Future<Output = Result<T, Status>>>(
+    pause: Duration,
+    stopping: &watch::Sender<bool>,
+    mut attempt: impl FnMut() -> F,
+) {
+    while let Err(status) = attempt().await
+        && EtcdError::from_status(&status) == Some(EtcdError::TooManyRequests)
+        && !*stopping.borrow()
+    {
+        sleep(pause).await;
     }
 }
 
@@ -370,5 +381,26 @@ mod tests {
     fn keys_are_those_of_client_libraries() {
         assert_eq!(key_of(b"m", 0x2b), "m/2b");
         assert_eq!(key_of(b"", -5), "/-5");
+    }
+
+    /// Counts the attempts of a withdrawal that gets these errors before it succeeds.
+    async fn count_attempts(errors: &[EtcdError], stopping: &watch::Sender<bool>) -> usize {
+        let mut count = 0;
+        let attempt = || {
+            let error = errors.get(count).copied();
+            count += 1;
+            std::future::ready(error.map_or(Ok(()), |error| Err(Status::from(error))))
+        };
+        retry_while_overloaded(Duration::from_millis(100), stopping, attempt).await;
+        count
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_withdrawal_is_retried_only_while_an_overload_refuses_it() {
+        let (busy, stopping) = (EtcdError::TooManyRequests, watch::Sender::new(false));
+        assert_eq!(count_attempts(&[busy, busy], &stopping).await, 3);
+        assert_eq!(count_attempts(&[busy, EtcdError::NoLeader], &stopping).await, 2);
+        stopping.send_replace(true);
+        assert_eq!(count_attempts(&[busy, busy], &stopping).await, 1);
     }
 }
