@@ -151,6 +151,11 @@ impl Request {
                 urls.join(",")
             ));
         }
+        // A claim reveals the lineage ID, with which a caller can stop a sole voter. A process that
+        // has a member's place has that member's host too, so it's no stranger.
+        if self.wants_claim {
+            return Err(format!("{certificate:?} is not valid for the host of any member"));
+        }
         // Anyone can learn a member's disk ID with a probe, so that alone can't justify a move.
         match self.moved.as_ref().and_then(|report| NodeId::new(report.id)) {
             Some(node) if !certificate.is_named_like(node) => Err(format!(
