@@ -67,6 +67,8 @@ pub(crate) struct Hello {
     pub(crate) installation: Installation,
     /// The addresses of its listeners. Empty if it makes no callbacks (`tcp/callback.rs`).
     pub(crate) listening: Vec<SocketAddr>,
+    /// What [`Directory::evidence_for`](crate::Directory::evidence_for) returned. Usually empty.
+    pub(crate) evidence: Bytes,
 }
 
 /// The fingerprints of the settings that tell one installation from another. Zero stands for a
@@ -97,7 +99,7 @@ impl Installation {
 const APPLICATION_VERSION: &str = "version of the application";
 
 /// A hello lists at most this many listeners, which keeps it within the limit of a handshake frame.
-const LISTENING_MAX: usize = 6;
+const LISTENING_MAX: usize = 4;
 
 /// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,6 +160,8 @@ impl Hello {
         self.installation.encode(out);
         let listening = self.listening.iter().take(LISTENING_MAX).map(SocketAddr::to_string);
         put_text(&listening.collect::<Vec<_>>().join(" "), out);
+        put_varint(out, self.evidence.len() as u64);
+        out.put_slice(&self.evidence);
     }
 
     /// Decodes the body of the frame. Additional bytes are ignored: they belong to later versions.
@@ -180,6 +184,8 @@ impl Hello {
             _ => take_text(&mut reader, "listeners")?,
         };
         let listening = listening.split(' ').filter_map(|address| address.parse().ok()).collect();
+        let evidence =
+            if reader.remaining() == 0 { Bytes::new() } else { reader.bytes("evidence")? };
         Ok(Self {
             versions,
             identity,
@@ -189,6 +195,7 @@ impl Hello {
             application_version,
             installation,
             listening,
+            evidence,
         })
     }
 }
@@ -432,6 +439,7 @@ mod tests {
             application_version: 300,
             installation,
             listening: Vec::new(),
+            evidence: Bytes::new(),
         }
     }
 
@@ -451,14 +459,14 @@ mod tests {
         assert_eq!(Hello::decode(bytes(|out| fetching.encode(out))), Ok(fetching));
         let installation = Installation([u64::MAX, 0]);
         let listening = ["0.0.0.0:1", "[::1]:2"].map(|at| at.parse().unwrap()).to_vec();
-        let newest = Hello { installation, listening, ..hello() };
+        let newest = Hello { installation, listening, evidence: "evidence".into(), ..hello() };
         let longer = bytes(|out| {
             newest.encode(out);
             out.put_slice(b"later");
         });
         assert_eq!(Hello::decode(longer), Ok(newest));
-        // Release 0.4 sends neither the two fingerprints nor the listeners.
-        let shortest = whole.slice(..whole.len() - 3);
+        // Release 0.4 ends its hello before the two fingerprints, the listeners, and the evidence.
+        let shortest = whole.slice(..whole.len() - 4);
         assert_eq!(Hello::decode(shortest.clone()), Ok(hello()));
         for len in 0..shortest.len() {
             assert!(Hello::decode(whole.slice(..len)).is_err(), "{len} bytes");

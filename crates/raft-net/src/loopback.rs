@@ -197,6 +197,7 @@ impl Hub {
             application_version: dialer.application_version,
             installation: Installation::UNKNOWN,
             listening: Vec::new(),
+            evidence: Bytes::new(),
         };
         match check_hello(
             &hello,

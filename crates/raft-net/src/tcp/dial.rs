@@ -217,6 +217,7 @@ pub(super) async fn connect_by_route(
         application_version: local.application_version.load(Ordering::Relaxed),
         installation: local.installation,
         listening: local.listening.clone(),
+        evidence: local.evidence_for(peer),
     };
     let limit = local.config.handshake_time_max;
     if route == Route::Callback {

@@ -119,6 +119,7 @@ pub async fn dial(me: Identity, to: NodeId, purpose: u8, bytes: &[u8]) -> Heard 
         application_version,
         installation,
         listening: Vec::new(),
+        evidence: bytes::Bytes::new(),
     };
     let mut stream = join(bytes, sink());
     let limit = config.handshake_time_max;

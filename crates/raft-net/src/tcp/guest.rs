@@ -43,6 +43,7 @@ pub async fn request_as_guest(
         application_version: 0,
         installation: Installation::UNKNOWN,
         listening: Vec::new(),
+        evidence: Bytes::new(),
     };
     let connected = connect_by(&security, address, PacketSize::Large, &hello, limit).await;
     let (stream, welcome) = connected.map_err(|error| io::Error::other(error.to_string()))?;

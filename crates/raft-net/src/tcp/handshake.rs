@@ -281,6 +281,7 @@ mod tests {
             application_version: 2,
             installation,
             listening: Vec::new(),
+            evidence: Bytes::new(),
         }
     }
 

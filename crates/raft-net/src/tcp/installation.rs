@@ -113,6 +113,7 @@ mod tests {
             application_version: 0,
             installation: Installation(fingerprints),
             listening: Vec::new(),
+            evidence: bytes::Bytes::new(),
         }
     }
 

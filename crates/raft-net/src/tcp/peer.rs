@@ -396,6 +396,7 @@ mod tests {
             application_version: 0,
             installation: Installation::UNKNOWN,
             listening: Vec::new(),
+            evidence: bytes::Bytes::new(),
         }
     }
 

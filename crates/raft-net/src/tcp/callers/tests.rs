@@ -102,6 +102,7 @@ async fn call(
         application_version: 0,
         installation: Installation::UNKNOWN,
         listening: Vec::new(),
+        evidence: Bytes::new(),
     };
     let security = TransportSecurity::open(&Protection::Tls(tls.clone())).unwrap();
     let at = to.local_addr().unwrap().to_string();
