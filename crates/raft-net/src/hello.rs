@@ -65,7 +65,8 @@ pub(crate) struct Hello {
     /// The version of its application; 0 if it announces none.
     pub(crate) application_version: u32,
     pub(crate) installation: Installation,
-    /// The addresses of its listeners. Empty if it makes no callbacks (`tcp/callback.rs`).
+    /// The addresses of its listeners, with the connection's local IP address in the place of a
+    /// wildcard. Empty if it makes no callbacks (`tcp/callback.rs`).
     pub(crate) listening: Vec<SocketAddr>,
     /// What [`Directory::evidence_for`](crate::Directory::evidence_for) returned. Usually empty.
     pub(crate) evidence: Bytes,
@@ -205,7 +206,9 @@ impl Welcome {
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.put_u8(self.version);
         put_identity(self.identity, out);
-        self.installation.encode(out);
+        if self.installation != Installation::UNKNOWN {
+            self.installation.encode(out);
+        }
     }
 
     /// Decodes the body of the frame. Additional bytes are ignored: they belong to later versions.

@@ -15,7 +15,10 @@
 //! Dialing does more than connect. It also ensures that only the process at a member's address gets
 //! the member's messages, and never a copy of its disk that was started somewhere else. A callback
 //! keeps that guarantee, because it's accepted only from a node that calls from the IP address that
-//! we would dial, and listens at that port. A node behind NAT therefore has to be dialed.
+//! we would dial, and listens at that very address. A node behind NAT therefore has to be dialed.
+//!
+//! A blocked port still needs repair, because two such nodes can't reach each other. So `n1` keeps
+//! dialing, and reports the error for as long as that fails.
 
 use std::collections::VecDeque;
 use std::io;
@@ -52,12 +55,18 @@ impl Origin {
 
     /// Whether dialing `address` would reach the caller if nothing were in the way.
     fn is_at(&self, address: SocketAddr) -> bool {
-        let covers = |listener: &SocketAddr| {
-            let ip = listener.ip();
-            listener.port() == address.port() && (ip.is_unspecified() || ip == address.ip())
-        };
-        self.source == address.ip() && self.listening.iter().any(covers)
+        self.source == address.ip() && self.listening.contains(&address)
     }
+}
+
+/// Returns the hello for a connection from `own`. Behind NAT, that differs from the address that
+/// the other node sees, so a wildcard mustn't be left to stand for the latter.
+pub(super) fn without_wildcards(hello: &Hello, own: IpAddr) -> Hello {
+    let mut hello = hello.clone();
+    for listener in hello.listening.iter_mut().filter(|listener| listener.ip().is_unspecified()) {
+        listener.set_ip(own);
+    }
+    hello
 }
 
 /// The requests for callbacks on a control connection that the other node has dialed. The

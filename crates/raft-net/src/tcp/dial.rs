@@ -2,6 +2,7 @@
 //!
 //! One task per node maintains a *pair* of connections, one per class.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -16,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::backoff::Backoff;
+use super::failures::Failures;
 use super::handshake::{HandshakeError, client_handshake};
 use super::names::{LOOKUP_TIME_MAX, resolve};
 use super::peer::{DialAddress, PacketSize, Peer};
@@ -74,7 +76,11 @@ pub(super) async fn keep_connected(local: Arc<LocalNode>, peer: Arc<Peer>) {
                 }
                 peer.note_reached(address);
                 peer.open();
-                let why = carry(&local, &peer, pair, &mut dial_address).await;
+                let why = tokio::select! {
+                    biased;
+                    why = carry(&local, &peer, pair, &mut dial_address) => why,
+                    never = watch_port(&local, &peer, address) => match never {},
+                };
                 connection_lost(&local, &peer, &why);
                 if matches!(why, OutboundClosed::Unanswered(_)) {
                     peer.toggle_packet_size();
@@ -149,28 +155,38 @@ pub(super) enum Route {
     Callback,
 }
 
-/// Dials a node, and asks it to call back if nobody responds. A callback takes more round trips,
-/// so dialing wins the race whenever both work.
+/// Dials a node, and asks it to call back if nobody responds.
 async fn reach(local: &LocalNode, peer: &Peer, address: &str) -> Result<ConnectionPair, DialError> {
     let mut dialed = pin!(connect_pair(local, peer, address, Route::Dial));
-    let called_back = connect_pair(local, peer, address, Route::Callback);
-    let pair = match timeout(HEAD_START, &mut dialed).await {
-        Ok(Err(error @ DialError::Connect(_))) => called_back.await.map_err(|_| error)?,
-        Ok(dialed) => dialed?,
+    // A callback that fails says nothing about the node, unless the node has refused us.
+    let called_back = async {
+        let pair = connect_pair(local, peer, address, Route::Callback).await;
+        matches!(pair, Ok(_) | Err(DialError::Refused(_))).then_some(pair)
+    };
+    match timeout(HEAD_START, &mut dialed).await {
+        Ok(failed @ Err(DialError::Connect(_))) => called_back.await.unwrap_or(failed),
+        Ok(dialed) => dialed,
         Err(_) => tokio::select! {
             biased;
-            dialed = dialed => dialed?,
-            Ok(pair) = called_back => pair,
+            dialed = dialed => dialed,
+            Some(called_back) = called_back => called_back,
         },
-    };
-    if pair.route == Route::Callback {
-        let (me, node) = (local.me.peer.node, peer.node);
-        warn!(
-            "{me} cannot dial {node} at {address}, and uses connections that {node} opens \
-             instead: check for a firewall in front of that port"
-        );
     }
-    Ok(pair)
+}
+
+/// While a node is reached through callbacks, reports why it can't be dialed. Never returns.
+async fn watch_port(local: &LocalNode, peer: &Peer, address: &str) -> Infallible {
+    while *peer.route.lock() == Route::Callback {
+        match connect_by_route(local, peer, address, Purpose::Requests, Route::Dial).await {
+            Ok(_) => {
+                *peer.route.lock() = Route::Dial;
+                *peer.failures() = Failures::default();
+            }
+            Err(error) => report_failure(local, peer, address, error),
+        }
+        sleep(local.config.silence_max).await;
+    }
+    std::future::pending().await
 }
 
 async fn connect_pair(
@@ -258,7 +274,9 @@ async fn introduce(
     hello: &Hello,
     limit: Duration,
 ) -> Result<(Socket, Welcome), DialError> {
-    match client_handshake(&mut stream, hello, limit).await {
+    let own = stream.local_addr().map_err(DialError::Connect)?;
+    let hello = callback::without_wildcards(hello, own.ip());
+    match client_handshake(&mut stream, &hello, limit).await {
         Ok(Ok(welcome)) => Ok((stream, welcome)),
         Ok(Err(refusal)) => Err(DialError::Refused(refusal)),
         Err(error) => Err(DialError::Handshake(error)),

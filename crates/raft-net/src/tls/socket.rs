@@ -79,8 +79,11 @@ impl Socket {
         }
     }
 
+    pub(crate) fn local_addr(&self) -> io::Result<std::net::SocketAddr> {
+        self.tcp().local_addr()
+    }
+
     /// The underlying connection, for setting socket options.
-    #[cfg(target_os = "linux")]
     pub(crate) fn tcp(&self) -> &TcpStream {
         match &self.0 {
             MaybeTls::Plain(stream) => stream,

@@ -103,6 +103,14 @@ pub(super) fn conditions(findings: &Findings<'_>) -> Vec<Condition> {
         let cause = format!("{} can't reach each other", facts.list([one, other]));
         all.push(Condition::new(Severity::Warning, Kind::Link, cause, CHECK_LINK));
     }
+    for (&node, error) in &facts.connection_errors {
+        // The member is connected only because it opens the connections itself.
+        if facts.reports[&facts.me].reaches(node) && findings.states.contains_key(&node) {
+            let (me, name) = (facts.name(facts.me), facts.name(node));
+            let cause = format!("{me} can't dial {name} at {error}, and depends on its calls");
+            all.push(Condition::new(Severity::Warning, Kind::Link, cause, CHECK_LINK).about(node));
+        }
+    }
     for (node, report) in &facts.reports {
         for condition in of_report(facts.name(*node), report) {
             // Every member reports a raised alarm or a slow member, in the same words.

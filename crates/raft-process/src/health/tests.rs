@@ -56,6 +56,16 @@ fn with_view(fields: &Value) -> Facts {
 }
 
 #[test]
+fn a_member_that_is_connected_but_cannot_be_dialed_gets_a_warning() {
+    let mut facts = facts(3, 3, &[]);
+    facts.connection_errors.insert(node(2), "10.0.0.2:2380: timed out".to_owned());
+    let health = assess(&facts);
+    assert_eq!(health.failures_tolerated, 1);
+    let causes: Vec<_> = health.conditions.iter().map(|condition| &condition.cause).collect();
+    assert_eq!(causes, ["n3 can't dial n2 at 10.0.0.2:2380: timed out, and depends on its calls"]);
+}
+
+#[test]
 fn a_healthy_cluster_tolerates_the_loss_of_a_minority() {
     for (size, outlook) in [(1, "no more failures"), (3, "1 failure"), (5, "2 failures")] {
         let health = assess(&facts(size, size, &[]));

@@ -137,12 +137,15 @@ async fn a_leader_whose_frames_are_lost_is_replaced() {
 async fn a_member_that_nobody_can_dial_serves_its_clients() {
     let Some(scenario) = Scenario::start(Role::Leader).await else { return };
     let (cluster, faulty) = (&scenario.cluster, scenario.faulty);
+    let logged = cluster.log(scenario.others[0]).len();
     for other in scenario.others {
         scenario.switch.block_port(other, faulty, cluster.ports().peer(faulty));
     }
     let own = Load::start("own", &[cluster.url(faulty)], 4, VALUE_BYTES);
     own.progress(PROGRESS).await;
     let own = own.stop().await;
+    let blocked = format!("at {}:", Switch::address(faulty));
+    cluster.log(scenario.others[0]).wait_for(logged, &blocked).await;
     scenario.heal_and_check(Some(own)).await;
 }
 

@@ -10,6 +10,8 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::*;
+use crate::hello::{Installation, VersionRange};
+use crate::tcp::listeners::Listeners;
 use crate::{
     InboundHandler, Inbox, InboxLimits, PeerAddress, TcpConfig, TcpTransport, Transport as _,
     TransportEvent,
@@ -92,6 +94,29 @@ async fn a_node_that_cannot_be_dialed_gets_messages_and_requests() {
     one.wait_for(|event| matches!(event, TransportEvent::PeerDown(_))).await;
 }
 
+/// A listener that never accepts makes a dial hang, as a firewall that drops packets does.
+#[tokio::test]
+async fn a_port_that_stays_silent_is_reported_until_it_responds() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    let [mut one, two] = start(address, address);
+    one.wait_for(|event| matches!(event, TransportEvent::PeerUp(_))).await;
+    let is_reported = || !one.transport.connection_errors().is_empty();
+    let until = async |is_wanted| {
+        while is_reported() != is_wanted {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(LIMIT, until(true)).await.expect("the port is reported");
+
+    drop(silent);
+    let listeners = Listeners::bind(&[address.to_string()]).unwrap();
+    let local = two.transport.running().unwrap();
+    local.spawn(acceptor::accept(Arc::clone(local), listeners));
+    timeout(LIMIT, until(false)).await.expect("the port works again");
+    assert_eq!(one.transport.stats().peers[&identity(2).peer.node].breaks, 0);
+}
+
 #[tokio::test]
 async fn a_copy_at_another_port_is_not_asked_to_call_back() {
     let ((_original, recorded), (_copy, listening)) = (shut_port(), shut_port());
@@ -111,14 +136,28 @@ async fn a_copy_at_another_port_is_not_asked_to_call_back() {
 
 #[test]
 fn a_caller_is_at_an_address_only_if_it_calls_from_there_and_listens_there() {
-    let is_at = |source: &str, listening: &str| {
-        let listening = listening.split_whitespace().map(|at| at.parse().unwrap()).collect();
-        Origin { source: source.parse().unwrap(), listening }.is_at(([10, 0, 0, 2], 2380).into())
+    let is_at = |own: &str, seen: &str, listening: &str| {
+        let hello = Hello {
+            versions: VersionRange::SPOKEN,
+            identity: identity(2),
+            to: identity(1).peer.node,
+            purpose: Purpose::Callback,
+            address: String::new(),
+            application_version: 0,
+            installation: Installation::UNKNOWN,
+            listening: listening.split_whitespace().map(|at| at.parse().unwrap()).collect(),
+            evidence: Bytes::new(),
+        };
+        let hello = without_wildcards(&hello, own.parse().unwrap());
+        let origin = Origin::new(SocketAddr::new(seen.parse().unwrap(), 40_000), &hello);
+        origin.is_at(([10, 0, 0, 2], 2380).into())
     };
-    assert!(is_at("10.0.0.2", "10.0.0.2:2380"));
-    assert!(is_at("10.0.0.2", "127.0.0.1:2380 0.0.0.0:2380"));
-    assert!(!is_at("10.0.0.9", "0.0.0.0:2380"), "a copy on another machine");
-    assert!(!is_at("10.0.0.2", "0.0.0.0:2381"), "a copy on the same machine");
-    assert!(!is_at("10.0.0.2", "10.0.0.3:2380"), "a copy on another interface");
-    assert!(!is_at("10.0.0.2", ""), "a node that doesn't make callbacks");
+    let (here, elsewhere) = ("10.0.0.2", "10.0.0.9");
+    assert!(is_at(here, here, "10.0.0.2:2380"));
+    assert!(is_at(here, "::ffff:10.0.0.2", "127.0.0.1:2380 [::]:2380"));
+    assert!(!is_at(elsewhere, elsewhere, "0.0.0.0:2380"), "a copy on another machine");
+    assert!(!is_at(here, elsewhere, "0.0.0.0:2380"), "a copy in another network");
+    assert!(!is_at("172.17.0.2", here, "0.0.0.0:2380"), "a copy in a container");
+    assert!(!is_at(here, here, "0.0.0.0:2381"), "a copy at another port");
+    assert!(!is_at(here, here, ""), "a node that doesn't make callbacks");
 }
