@@ -136,4 +136,9 @@ mod tests {
             assert_eq!(verdicts(voters, states), expected, "{voters} voters: {states}");
         }
     }
+
+    #[test]
+    fn members_that_have_agreed_since_an_old_difference_have_no_dispute() {
+        assert_eq!(verdicts(5, "aa ba -- -- --"), [Undecided; 5]);
+    }
 }

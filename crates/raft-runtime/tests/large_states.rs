@@ -1,4 +1,4 @@
-//! States are compared without a clone of their own, however large they are.
+//! States are compared whatever their size and their snapshots, and rarely need a clone for it.
 
 #![cfg(feature = "serde")]
 
@@ -7,9 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use raft_runtime::Consistency::Linearizable;
 use raft_runtime::{
-    Loopback, MemoryStorage, Raft, RaftConfig, Replicated, State, StateMachine, TypedStateMachine,
+    FileStorage, Loopback, MemoryStorage, Raft, RaftConfig, Replicated, State, StateMachine,
+    TypedStateMachine,
 };
 use serde::{Deserialize, Serialize};
+
+use crate::identity::until;
 
 /// More than a node encodes between two commands.
 const LARGE: usize = 1100 << 10;
@@ -64,17 +67,57 @@ impl State for Queue {
 async fn start(ballast: usize, log_bytes: u64, rotations: [u64; 3]) -> [Replicated<Queue>; 3] {
     let network = Loopback::network();
     let nodes = [1, 2, 3].map(|id| {
-        let mut config = RaftConfig::new(id, (1..=3).filter(|it| *it != id).collect());
+        let mut config = config(id);
         config.snapshots.bytes = log_bytes;
-        let builder = Raft::builder(config).storage(MemoryStorage::new()).transport(network.join());
-        builder.replicate(Queue::with_ballast(ballast)).unwrap()
+        in_memory(&network, config, ballast)
     });
+    rotate(&nodes, rotations).await;
+    nodes
+}
+
+fn config(id: u64) -> RaftConfig {
+    RaftConfig::new(id, (1..=3).filter(|it| *it != id).collect())
+}
+
+fn with_snapshots_every(entries: u64, id: u64) -> RaftConfig {
+    let mut config = config(id);
+    config.snapshots.entries = entries;
+    config
+}
+
+fn in_memory(network: &Loopback, config: RaftConfig, ballast: usize) -> Replicated<Queue> {
+    let builder = Raft::builder(config).storage(MemoryStorage::new()).transport(network.join());
+    builder.replicate(Queue::with_ballast(ballast)).unwrap()
+}
+
+async fn rotate(nodes: &[Replicated<Queue>; 3], rotations: [u64; 3]) {
     while nodes[0].propose(String::new()).await.is_err() {}
     for (node, rotation) in nodes.iter().zip(rotations) {
         let rotate = |it: &Queue| it.probe.rotation.store(rotation, Ordering::Relaxed);
         while node.read(Linearizable, rotate).await.is_err() {}
     }
-    nodes
+}
+
+async fn write_up_to(node: &Replicated<Queue>, index: u64) {
+    while node.raft().applied_index().get() < index {
+        drop(node.propose(String::new()).await);
+    }
+}
+
+async fn catch_up(node: &Replicated<Queue>) {
+    while node.read(Linearizable, |_| ()).await.is_err() {}
+}
+
+async fn stop(nodes: [Replicated<Queue>; 3]) {
+    for node in nodes {
+        node.raft().shutdown().await;
+    }
+}
+
+async fn expect_only_the_third_to_be_wrong(nodes: [Replicated<Queue>; 3]) {
+    until("the proof", async || nodes[2].raft().is_proven_wrong().then_some(())).await;
+    assert!(!nodes[0].raft().is_proven_wrong() && !nodes[1].raft().is_proven_wrong());
+    stop(nodes).await;
 }
 
 #[test]
@@ -157,4 +200,70 @@ async fn a_large_state_is_proven_wrong_although_its_snapshots_began_at_other_ent
     for node in nodes {
         node.raft().shutdown().await;
     }
+}
+
+#[tokio::test]
+async fn nodes_with_different_snapshot_settings_compare_their_states() {
+    let network = Loopback::network();
+    let nodes = [(1, 29), (2, 61), (3, 127)]
+        .map(|(id, entries)| in_memory(&network, with_snapshots_every(entries, id), 0));
+    rotate(&nodes, [0, 0, 1]).await;
+    write_up_to(&nodes[0], 130).await;
+    expect_only_the_third_to_be_wrong(nodes).await;
+}
+
+#[tokio::test]
+async fn large_states_are_compared_although_no_two_snapshots_are_of_the_same_entry() {
+    let network = Loopback::network();
+    let nodes = [1, 2, 3].map(|id| in_memory(&network, with_snapshots_every(100, id), LARGE));
+    rotate(&nodes, [0, 0, 1]).await;
+    // After a snapshot of this size, the small commands of this test never make another one due.
+    for node in &nodes {
+        while node.propose(String::new()).await.is_err() {}
+        node.raft().snapshot().await.unwrap();
+    }
+    write_up_to(&nodes[0], 130).await;
+    expect_only_the_third_to_be_wrong(nodes).await;
+}
+
+#[tokio::test]
+async fn a_dispute_about_a_large_state_outlasts_a_restart_and_ends_when_a_majority_agrees() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |network: &Loopback| {
+        [1, 2, 3].map(|id: u64| {
+            let storage = FileStorage::open(directory.path().join(id.to_string())).unwrap();
+            let builder = Raft::builder(with_snapshots_every(60, id)).storage(storage);
+            builder.transport(network.join()).replicate(Queue::with_ballast(LARGE)).unwrap()
+        })
+    };
+    let disputes = |nodes: &[Replicated<Queue>; 3]| {
+        nodes.iter().filter(|node| node.raft().is_state_disputed()).count()
+    };
+    let network = Loopback::network();
+    let nodes = start(&network);
+    rotate(&nodes, [0, 1, 2]).await;
+    while disputes(&nodes) < 3 {
+        drop(nodes[0].propose(String::new()).await);
+        for node in &nodes {
+            catch_up(node).await;
+            node.raft().snapshot().await.unwrap();
+        }
+    }
+    for node in &nodes {
+        catch_up(node).await;
+    }
+    stop(nodes).await;
+
+    let network = Loopback::network();
+    let nodes = start(&network);
+    for node in &nodes {
+        catch_up(node).await;
+    }
+    assert_eq!(disputes(&nodes), 3);
+
+    // The restart has removed the faults, so the next command makes the states equal.
+    let next_comparison = (nodes[0].raft().applied_index().get() + 2).next_power_of_two();
+    write_up_to(&nodes[0], next_comparison.max(64)).await;
+    until("the agreement", async || (disputes(&nodes) == 0).then_some(())).await;
+    stop(nodes).await;
 }
