@@ -13,6 +13,7 @@
 //! The applier is the same code in production and in simulation; a host only gives it a thread.
 
 mod effects;
+mod fingerprints;
 mod observer;
 mod position;
 mod records;
@@ -39,6 +40,7 @@ use self::records::{Lineage, Records};
 use self::split::{Context, NOT_SPLITTABLE, Splits};
 pub use self::split::{NewGroup, Split, SplitRefusal, SplitStep};
 use crate::Copies;
+use crate::comparison::Point;
 use raft_storage::crc32c;
 
 /// Applies committed entries to a state machine, and tracks its client sessions and pending reads.
@@ -64,8 +66,10 @@ pub struct Applier {
     /// The groups that splits have begun since the host last took them.
     new_groups: Vec<NewGroup>,
     waiting: BTreeMap<Index, Vec<(Ticket, Query)>>,
-    /// The entry after which the host wants a fingerprint, and the one that was taken there.
-    check: (Index, Option<Fingerprint>),
+    /// Where the host wants its next fingerprint.
+    planned: Option<Point>,
+    /// The fingerprint that the host has yet to take.
+    frozen: Option<(Point, Fingerprint)>,
     is_verified: bool,
     /// Whether the state machine keeps its blobs in the files of its node.
     holds_blobs: bool,
@@ -130,7 +134,8 @@ impl Applier {
             splits: Splits::default(),
             new_groups: Vec::new(),
             waiting: BTreeMap::new(),
-            check: (Index::ZERO, None),
+            planned: None,
+            frozen: None,
             is_verified: false,
             holds_blobs: false,
             pulse: Arc::default(),
@@ -445,41 +450,17 @@ impl Applier {
         Some(digest.rotate_left(1) ^ u64::from(sessions.get()))
     }
 
-    /// Freezes the state for a [`fingerprint`](StateMachine::fingerprint). Returns `None` if the
-    /// state machine is ahead of the log.
-    pub fn fingerprint(&self) -> Option<Fingerprint> {
-        (self.held.index <= self.reached.index).then(|| self.machine.fingerprint())?
-    }
-
-    /// Like [`fingerprint`](Self::fingerprint), but returns `None` if commands would have to wait.
-    pub fn quick_fingerprint(&self) -> Option<Fingerprint> {
-        (self.held.index <= self.reached.index).then(|| self.machine.quick_fingerprint())?
-    }
-
-    /// Returns whether the state machine is a typed state in memory. Once it's large, it has a
-    /// quick fingerprint only right after a [`capture`](Self::capture), whose copy it shares.
-    pub fn is_compared_at_snapshots(&mut self) -> bool {
-        self.machine.timing().is_some() && !self.is_on_disk()
-    }
-
-    /// Asks for a fingerprint after an entry. Returns the one that the last call has asked for.
-    pub fn fingerprint_at(&mut self, index: Index) -> Option<Fingerprint> {
-        std::mem::replace(&mut self.check, (index, None)).1
-    }
-
     /// Whether applying these entries calls the state machine only for commands that it has
     /// declared quick ([`StateMachine::is_quick`]).
     pub fn is_quick(&self, apply: &Apply) -> bool {
         let is_quick = |entry: &Entry| {
             let payload = &entry.payload;
-            let is_quick_entry = if payload.kind() == PayloadKind::Command {
+            if payload.kind() == PayloadKind::Command {
                 !payload.is_split() && self.machine.is_quick(payload.bytes())
             } else {
                 // A database commits its position even after an entry that isn't a command.
                 self.records.is_none()
-            };
-            // A fingerprint freezes the state, which may mean cloning it.
-            is_quick_entry && entry.id.index != self.check.0
+            }
         };
         // The queries that wait for these entries run right after them.
         let last = apply.entries().last().map_or(Index::ZERO, |entry| entry.id.index);
@@ -516,10 +497,7 @@ impl Applier {
                 }
                 self.reach(entry.id)?;
                 self.observe(entry);
-                if self.check.0 == self.reached.index {
-                    self.end_batch(self.reached)?;
-                    self.check.1 = self.quick_fingerprint();
-                }
+                self.freeze_if_planned()?;
             }
             answers.extend(ticket.map(|(_, ticket)| Answer { ticket: *ticket, id, bytes }));
         }

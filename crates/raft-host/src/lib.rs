@@ -13,6 +13,7 @@
 //! | [`gate`] | When is a node woken to handle its queued inputs? |
 //! | [`throttle`] | Does a write start now, wait, or get refused because of an overload? |
 //! | [`Applier`] | What do committed entries and snapshots do to a state machine? |
+//! | [`comparison`] | At which entries do replicas compare their states, and what follows? |
 //! | [`session`] | May a client retry a command? |
 //! | [`bootstrap()`] | What does a disk hold when its cluster starts from a backup? |
 //! | [`force_new_cluster()`] | What does a disk hold when its cluster starts from a survivor? |
@@ -21,6 +22,7 @@
 
 mod applier;
 mod bootstrap;
+pub mod comparison;
 mod discarded;
 mod force_new_cluster;
 pub mod gate;

@@ -12,8 +12,8 @@
 //!   names the last. A trigger that arrives in the meantime is not lost, because it is derived from
 //!   the indexes. That snapshot is taken at whatever index is applied by then, so it may differ
 //!   from those of the other nodes.
-//! * A large state is compared with its peers' only where all take a snapshot, but bytes add up to
-//!   a limit at another index on each node. *Aligned* snapshots are therefore taken early, at a
+//! * A large state is hashed from a clone, which it can share with a snapshot of the same entry.
+//!   Members compare their states at round indexes, so *aligned* snapshots are taken early, at a
 //!   round index. If one is due every 1,400 entries, the nodes soon settle on multiples of 1,024.
 //! * Behind the snapshot a tail of the log stays, bounded in entries and bytes, so that a follower
 //!   that was away for a moment need not install a snapshot.

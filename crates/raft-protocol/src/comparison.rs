@@ -8,7 +8,7 @@
 //! Each replica judges only itself. Two quorums share a voter, so a quorum that agrees is never
 //! found to be wrong.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::{Membership, NodeId};
@@ -49,6 +49,8 @@ impl Comparison {
         hashes: &BTreeMap<NodeId, Vec<(P, u64)>>,
     ) -> Self {
         let mut result = Self::default();
+        // An old difference says nothing about a member that has had the same state since.
+        let mut agreeing = BTreeSet::<NodeId>::new();
         for (age, (point, own)) in hashes.get(&me).into_iter().flatten().rev().enumerate() {
             let hash_of = |node| Some(hashes.get(&node)?.iter().find(|it| it.0 == *point)?.1);
             let members = || membership.members().keys().copied();
@@ -56,8 +58,10 @@ impl Comparison {
             let has_quorum = |hash| membership.has_quorum(|node| hash_of(node) == Some(hash));
             let differs = |node: &NodeId| hash_of(*node).is_some_and(|hash| hash != *own);
             if result.differing.is_empty() {
-                result.differing = members().filter(differs).collect();
+                let still_differs = |node: &NodeId| differs(node) && !agreeing.contains(node);
+                result.differing = members().filter(still_differs).collect();
             }
+            agreeing.extend(members().filter(|node| hash_of(*node) == Some(*own)));
             match members().filter_map(hash_of).find(|hash| has_quorum(*hash)) {
                 Some(agreed) if count(agreed) > count(*own) => result.verdict = Verdict::Wrong,
                 Some(agreed) if agreed == *own && age == 0 => result.verdict = Verdict::Right,

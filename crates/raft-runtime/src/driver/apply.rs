@@ -277,9 +277,7 @@ impl Worker {
             Job::Apply(apply) => {
                 let took = self.entry_nanos * apply.entries().len() as u64;
                 // A fingerprint may clone the whole state, even after an entry without a command.
-                let applied = self.applier.applied().index;
-                let last = apply.entries().last().map_or(applied, |entry| entry.id.index);
-                let freezes = self.comparisons.is_due_between(applied, last);
+                let freezes = self.comparisons.may_freeze(&self.applier, apply);
                 Duration::from_nanos(took) <= QUICK_MAX && !freezes && self.applier.is_quick(apply)
             }
             Job::Read { query, .. } => *query == Query::Barrier,
@@ -316,10 +314,10 @@ impl Worker {
             Job::Apply(apply) => {
                 let (callers, count) = (apply.tickets().len() as u64, apply.entries().len() as u64);
                 let began = self.clock.now();
-                self.comparisons.advance(&mut self.applier, &self.pool, began);
+                self.comparisons.plan(&mut self.applier, &apply, &self.pool);
                 let (applied, answers) = self.applier.apply(apply)?;
                 let at = self.clock.now();
-                self.comparisons.advance(&mut self.applier, &self.pool, at);
+                self.comparisons.hash_planned(&mut self.applier, &self.pool, at);
                 let nanos = (at.as_nanos() - began.as_nanos()) / count.max(1);
                 self.entry_nanos = (3 * self.entry_nanos + nanos) / 4;
                 self.publish(&applied);

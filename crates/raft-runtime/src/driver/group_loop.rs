@@ -343,7 +343,7 @@ impl GroupLoop {
             Input::Unreadable(reason) => self.watch.unreadable = Some(reason),
             Input::Met(peer, likeness) => self.met(now, peer, likeness)?,
             Input::MetLeader(peer, likeness) => self.met_leader(peer, likeness),
-            Input::Compared(finding) => self.note_comparison(&finding),
+            Input::Compared(finding) => self.note_comparison(finding),
             Input::Resume(done) => self.resume_serving(now, done),
             Input::FetchFailed(reason) => self.watch.catch_up.fetch_failed(now, reason),
             Input::Fetched(fetched) => self.handle_fetched(now, *fetched),

@@ -8,11 +8,12 @@
 use std::sync::atomic::Ordering;
 
 use raft_core::Trouble;
+use raft_host::comparison::Finding;
 use tokio::sync::oneshot;
 
 use crate::error::{ReadError, WriteError};
 use crate::handle::raft::Raft;
-use crate::shared::input::{Finding, Input};
+use crate::shared::input::Input;
 
 impl Raft {
     /// Returns whether this replica has stopped serving because its data is proven wrong.
@@ -26,7 +27,7 @@ impl Raft {
     /// Returns whether another member has a different state, and no majority shows which is wrong.
     ///
     /// The replica keeps serving and reports [`Trouble::OtherState`]. A service takes no scheduled
-    /// backups meanwhile, and your own scheduler shouldn't either.
+    /// backups meanwhile, and your own scheduler shouldn't either. A restart doesn't end a dispute.
     pub fn is_state_disputed(&self) -> bool {
         self.node.shared.health.is_disputed.load(Ordering::Acquire)
     }
@@ -36,7 +37,7 @@ impl Raft {
     ///
     /// The replica reports [`Trouble::WrongState`], gives up leadership, and sends no snapshots.
     pub fn report_wrong_state(&self) {
-        self.node.inputs.push(Input::Compared(Finding::Wrong));
+        self.node.inputs.push(Input::Compared(Finding::WRONG));
     }
 
     /// Accepts this replica's data as it is, although it was [proven wrong](Self::is_proven_wrong),

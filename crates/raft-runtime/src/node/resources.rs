@@ -155,7 +155,8 @@ impl Resources {
         let (shared, status) = share(&node, &mut applier, settings, self.stages.clone(), event_log);
         shared.health.fingerprints.lock().extend(first_fingerprint.map(|it| (FIRST.index, it)));
         let newcomer = Newcomer::new(&node, settings.types.is_some(), first_fingerprint);
-        let watch = Watch::new(&applier, settings.operation_timeout, newcomer, Arc::clone(manager));
+        let patience = settings.operation_timeout;
+        let watch = Watch::new(&applier, &node, patience, newcomer, Arc::clone(manager));
         let (ended_sender, ended) = watch::channel(None);
         let running = self.running((&group, &applier), &shared, ended, settings, types);
         let application = Application::new(

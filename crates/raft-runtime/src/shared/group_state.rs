@@ -73,7 +73,7 @@ pub(crate) struct Health {
     /// Whether the node keeps running after its removal, because it may be added again.
     pub(crate) may_return: AtomicBool,
     pub(crate) unhealthy: Mutex<Vec<NodeId>>,
-    /// The last fingerprints of the state, ascending.
+    /// The last and the roundest fingerprints of the state, ascending.
     pub(crate) fingerprints: Mutex<Vec<(Index, u64)>>,
     pub(crate) catch_up: Mutex<Option<CatchUp>>,
     /// The troubles that the application has found.

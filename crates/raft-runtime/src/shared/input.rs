@@ -7,6 +7,7 @@ use raft_core::{
     Applied, Captured, ChangeRequest, FatalError, Fetched, Loaded, NodeId, Payload, Persisted,
     ReadMode, SnapshotError, SnapshotMeta, Status, Term, Ticket, Time,
 };
+use raft_host::comparison::Finding;
 use raft_host::{Applier, Query};
 use raft_net::TransportEvent;
 use raft_storage::StorageError;
@@ -90,18 +91,6 @@ pub(crate) enum Input {
     /// The name of the thread and the message of its panic.
     Panicked(&'static str, String),
     Stop,
-}
-
-/// What a comparison has found out about the state of this replica.
-#[derive(Debug)]
-pub(crate) enum Finding {
-    /// A quorum has this state, and no member is known to have another.
-    Same,
-    /// This member has another state, but this replica's isn't proven wrong.
-    Differs(NodeId),
-    /// This member has another state, and no quorum shows which of the two is wrong.
-    Disputed(NodeId),
-    Wrong,
 }
 
 /// A request to transfer leadership.

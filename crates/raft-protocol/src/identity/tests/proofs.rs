@@ -130,6 +130,17 @@ fn a_wrong_state_is_stored_but_does_not_spread() {
 }
 
 #[test]
+fn a_dispute_is_stored_until_it_is_settled_and_stops_nothing() {
+    let (mut state, dispute) = (lacking(group(3)), Some((peer(2).node, Index::new(5))));
+    state.set_dispute(dispute);
+    let mut state = started(with_note_of(&mut state));
+    assert_eq!(state.dispute(), dispute);
+    assert!(!state.is_stopped());
+    state.set_dispute(None);
+    assert_eq!(started(with_note_of(&mut state)).dispute(), None);
+}
+
+#[test]
 fn a_note_without_findings_has_only_the_flags_that_the_last_release_reads() {
     let note = encode_membership(&diverged().take_note().unwrap());
     assert_eq!((note[0], note[note.len() - 1]), (2, 8));

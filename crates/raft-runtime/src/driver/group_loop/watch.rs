@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_core::{Index, NodeId, ReadMode, Time, Trouble};
+use raft_core::{Index, RaftNode, ReadMode, Time, Trouble, Verdict};
 use raft_host::Applier;
+use raft_host::comparison::{Difference, Finding};
 use raft_storage::SnapshotManager;
 use tokio::sync::oneshot;
 
 use super::{GroupLoop, Newcomer};
 use crate::driver::apply;
-use crate::shared::input::Finding;
 use crate::shared::pending::Refusal;
 use crate::telemetry::catch_up::Tracker;
 
@@ -35,10 +35,8 @@ pub(crate) struct Watch {
     /// How far the state machine was when it was last seen at work, and since when.
     seen: Option<(apply::Progress, Time)>,
     pub(super) newcomer: Option<Box<Newcomer>>,
-    /// A member whose state differed from this replica's in the last comparison.
-    differs: Option<NodeId>,
-    /// Whether no quorum shows which of the two is wrong.
-    is_disputed: bool,
+    /// The difference from another member's state that no comparison has settled yet.
+    difference: Option<Difference>,
     pub(super) catch_up: Tracker,
     /// When the progress was last logged, or the replica fell behind.
     pub(super) logged_at: Option<Time>,
@@ -48,18 +46,19 @@ pub(crate) struct Watch {
 impl Watch {
     pub(crate) fn new(
         applier: &Applier,
+        node: &RaftNode,
         patience: Duration,
         newcomer: Option<Box<Newcomer>>,
         snapshots: Arc<SnapshotManager>,
     ) -> Self {
+        let disputed = |(peer, index)| Difference { peer, index, is_disputed: true };
         Self {
             needs_read_index: applier.unconfirmed().is_some(),
             unreadable: None,
             patience,
             seen: None,
             newcomer,
-            differs: None,
-            is_disputed: false,
+            difference: node.dispute().map(disputed),
             catch_up: Tracker::new(),
             logged_at: None,
             snapshots,
@@ -102,17 +101,22 @@ impl GroupLoop {
             && published.swap(seems_removed, Ordering::AcqRel) != seems_removed
     }
 
-    pub(super) fn note_comparison(&mut self, finding: &Finding) {
-        self.watch.is_disputed = matches!(finding, Finding::Disputed(_));
-        self.watch.differs = match finding {
-            Finding::Same => None,
-            Finding::Differs(peer) | Finding::Disputed(peer) => Some(*peer),
-            Finding::Wrong => {
-                self.node.mark_state_wrong();
-                None
-            }
-        };
-        self.publish(true);
+    pub(super) fn note_comparison(&mut self, finding: Finding) {
+        let is_wrong = finding.verdict == Verdict::Wrong;
+        if is_wrong {
+            self.node.mark_state_wrong();
+        }
+        let difference = finding.remaining(self.watch.difference);
+        // Until its clock starts, a typed group can go back to release 0.4, which would refuse a
+        // log with a dispute. That release may hash the same states alike, so it's a way out.
+        let may_go_back = self.shared.has_timing && !self.shared.has_stamp();
+        let dispute = difference.filter(|difference| difference.is_disputed);
+        if dispute.is_none() || !may_go_back {
+            self.node.set_dispute(dispute.map(|dispute| (dispute.peer, dispute.index)));
+        }
+        if std::mem::replace(&mut self.watch.difference, difference) != difference || is_wrong {
+            self.publish(true);
+        }
     }
 
     pub(super) fn resume_serving(&mut self, now: Time, done: oneshot::Sender<()>) {
@@ -130,8 +134,10 @@ impl GroupLoop {
         self.add_obstacle(&mut troubles);
         let members = self.node.state().membership();
         troubles.extend(self.watch.newcomer.iter().flat_map(|it| it.troubles(members)));
-        let differs = self.watch.differs.filter(|peer| members.members().contains_key(peer));
-        let is_disputed = differs.is_some() && self.watch.is_disputed;
+        let difference = self.watch.difference;
+        let difference = difference.filter(|known| members.members().contains_key(&known.peer));
+        let differs = difference.map(|difference| difference.peer);
+        let is_disputed = difference.is_some_and(|difference| difference.is_disputed);
         self.shared.health.is_disputed.store(is_disputed, Ordering::Release);
         let reason = if is_disputed { DISPUTED } else { DIFFERS };
         troubles.extend(differs.map(|peer| Trouble::OtherState { peer, reason: reason.into() }));

@@ -1,7 +1,7 @@
 //! The fingerprint of a `State`: a checksum of its encoded bytes, which replicas compare.
 //!
-//! A state is never cloned for it. A small one is encoded between two commands, which takes a few
-//! milliseconds at most. A large one is encoded in the background, from the clone of a snapshot.
+//! A small state is encoded between two commands, which takes a few milliseconds at most. A large
+//! one is encoded in the background, from the clone of a snapshot.
 
 use std::io::{self, BufWriter, Write};
 use std::sync::atomic::Ordering;
