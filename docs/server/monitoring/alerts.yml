@@ -99,7 +99,7 @@ groups:
         annotations:
           summary: "member {{ $labels.instance }} of {{ $labels.job }} can't reach some of its peers"
           description: "The peers are running, but the link to them is down in at least one direction. The member's log names them. Check firewalls and routes. See docs/reference/alerts.md#raftlinkdown"
-          remedy: "Run `raftctl status` to see which members can't reach each other. Each member must be able to connect to every other member's peer port."
+          remedy: "Run `raftctl status` to see which members can't reach each other. Each member should be able to connect to every other member's peer port."
 
       - alert: RaftElectionsRepeat
         expr: sum by (job) (increase(raft_elections_total{cause!="transfer"}[15m])) > 5
