@@ -1,5 +1,5 @@
-//! The first release of a job queue that runs on three nodes. `docs/library/schema-changes.md`
-//! shows how to upgrade it to the second release, `v2.rs`, without downtime.
+//! The first release of a job queue that runs on three nodes. `docs/library/upgrade.md` shows
+//! how to upgrade it to the second release, `v2.rs`, without downtime.
 //!
 //! Start each node in its own terminal:
 //!
