@@ -3,7 +3,7 @@
 //! * All logs are measured in one run, in pairs of short slices (`paired_run.rs`).
 //! * An append counts only when it is durable.
 //!
-//! `bench/README.md` explains the rows.
+//! `docs/internals/benchmarks.md` explains the rows.
 
 mod append;
 mod concurrent;
