@@ -36,11 +36,11 @@ pub(super) fn linked(help: &str) -> String {
         let end = &word[text.len()..];
         if let Some(target) = text.strip_prefix("docs/") {
             format!("{}{end}", link(target))
+        } else if is_quoted || text.starts_with(['\'', '`']) {
+            is_quoted ^= word.matches(['\'', '`']).count() % 2 == 1;
+            word.replace('\'', "`")
         } else if text.starts_with("--") || text.starts_with(['/', '_']) || text.contains("://") {
             format!("`{text}`{end}")
-        } else if is_quoted || text.starts_with('\'') {
-            is_quoted = !text.ends_with('\'');
-            word.replace('\'', "`")
         } else {
             word.to_owned()
         }
