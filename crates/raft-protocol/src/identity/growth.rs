@@ -126,8 +126,9 @@ impl ServerState {
         }
         let Some(history) = self.membership.history() else { return };
         let is_about_us = evidence.lineage == history.id && evidence.disk == self.me.incarnation;
-        if is_about_us && evidence.changed_at > self.membership.last_change().index {
-            let fork = evidence.fork_from(history);
+        let (fork, changed_at) = (evidence.fork_from(history), self.membership.last_change().index);
+        // A change on our side of the fork may have removed the caller, which is then an old copy.
+        if is_about_us && changed_at < fork.min(evidence.changed_at) {
             self.note_verdict(out, Verdict { fork, is_accepted: false, witness: caller });
         }
     }

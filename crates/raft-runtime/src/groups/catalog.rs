@@ -102,7 +102,6 @@ impl GroupHost {
             self.registry().send(id, Input::Stop);
             return;
         }
-        let standing = self.catalog().standing_on(self.id(), id, standing);
         // With any other standing, the replica may hold the only copy of some data, so an operation
         // or an operator has to decide what happens to it.
         if let Standing::Ended { keeps_copy } = standing {

@@ -627,21 +627,6 @@ async fn a_node_that_was_drained_while_down_deletes_its_replica_after_the_others
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drained_node_deletes_its_replica_of_a_group_that_was_restored_after_the_drain() {
-    let mut cluster = Cluster::new(4, 1).await;
-    cluster.read(3, 1).await;
-    cluster.stop(3).await;
-    in_time(cluster[1].drain(node(3), nodes(&[4]))).await.unwrap();
-    in_time(cluster[1].restore_group(ID, nodes(&[1, 2, 4]), backup("saved"))).await.unwrap();
-
-    cluster.start(3).await;
-    until(async || cluster.disks.groups(3).is_empty().then_some(())).await;
-    assert_eq!(cluster[3].discarded().unwrap().len(), 1);
-    assert_eq!(cluster.read(4, 1).await, "saved");
-    cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_moves_back_to_a_node_that_has_a_replica_from_before_a_restore() {
     let mut cluster = Cluster::new(4, 1).await;
     cluster.read(3, 1).await;

@@ -81,8 +81,7 @@ impl Catalog {
     /// Operations ask a drained node only if some other replica names it as a member. So they would
     /// overlook a replica that may be the only one with its data.
     pub fn is_hidden(&self, group: GroupId, replica: &Replica) -> bool {
-        let standing = self.standing_of(group, &replica.membership, replica.last);
-        match self.standing_if_drained(group, standing) {
+        match self.standing_of(group, &replica.membership, replica.last) {
             Standing::Current => {
                 let voters = replica.membership.voters();
                 replica.leads() || voters.iter().all(|voter| self.is_drained(*voter))
@@ -92,23 +91,6 @@ impl Catalog {
             // The node deletes the replica by itself.
             Standing::Ended { .. } => false,
         }
-    }
-
-    /// Returns the standing that `node` acts on, given the standing of its replica.
-    pub fn standing_on(&self, node: NodeId, group: GroupId, standing: Standing) -> Standing {
-        if self.is_drained(node) { self.standing_if_drained(group, standing) } else { standing }
-    }
-
-    /// A restore or a recovery has each node discard the replica that it has replaced, but it
-    /// doesn't ask a drained node. So that node does it by itself, on the same evidence: the
-    /// operation saw all of the replica's entries elsewhere, and the new lineage has started.
-    fn standing_if_drained(&self, group: GroupId, standing: Standing) -> Standing {
-        if let Standing::Replaced { by, has_more: false } = standing
-            && self.has_begun(group, by)
-        {
-            return Standing::Ended { keeps_copy: true };
-        }
-        standing
     }
 
     /// Returns the latest [`Fact::Node`] of each node.

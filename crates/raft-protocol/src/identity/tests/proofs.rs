@@ -55,17 +55,24 @@ fn evidence_of(members: Membership, lineage: u128, changed: u64) -> Option<Growt
 #[test]
 fn a_refused_caller_stops_only_a_sole_voter_whose_log_lacks_a_committed_change() {
     let is_stopped_by = |members: Membership, evidence: Option<GrowthEvidence>| {
-        let mut state = lacking(members.brought_by(at(4, 3)));
+        let mut state = lacking(members.brought_by(at(2, 1)));
         state.weigh_growth(&mut Outbox::default(), n(3), &evidence.unwrap());
         state.is_stopped()
     };
     assert!(is_stopped_by(group(1), evidence_of(group(3), 7, 5)));
-    assert!(!is_stopped_by(group(1), evidence_of(group(3), 7, 3)), "the caller was removed");
+    assert!(!is_stopped_by(group(1), evidence_of(group(3), 7, 1)), "the caller was removed");
     assert!(!is_stopped_by(group(1), evidence_of(group(3), 8, 5)), "it doesn't know the lineage");
     assert!(!is_stopped_by(group(2), evidence_of(group(3), 7, 5)), "node 1 may just be behind");
     let with_other_disk = group(3).recording(1, Some(new_disk(1)));
     assert!(!is_stopped_by(group(1), evidence_of(with_other_disk, 7, 5)));
     assert_eq!(evidence_of(group(3), 7, 10), None, "the change may yet be undone");
+}
+
+#[test]
+fn old_copies_of_removed_members_do_not_stop_the_voter_that_remained() {
+    let mut state = lacking(group(1).brought_by(at(4, 3)));
+    state.weigh_growth(&mut Outbox::default(), n(3), &evidence_of(group(3), 7, 5).unwrap());
+    assert!(!state.is_stopped());
 }
 
 #[test]

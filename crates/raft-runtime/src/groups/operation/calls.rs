@@ -50,7 +50,8 @@ impl GroupHost {
     /// You can also drain a node that is down. When the node starts again, it deletes the replicas
     /// that have moved. But if every node that it knows of is gone by then, nobody can tell it
     /// about the drain. Delete its data directory, or call [`discard`](Self::discard) for each
-    /// replica.
+    /// replica. It also keeps the replica of a group that was restored in the meantime, which may
+    /// be the last copy of that data, until the group moves back or you discard the replica.
     ///
     /// # Errors
     ///

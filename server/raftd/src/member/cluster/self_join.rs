@@ -35,7 +35,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::rules::Rules;
 pub(super) use self::rules::admits_members;
-use super::join::{Found, add_command, ids_at, other_addresses, probe_all};
+use super::join::{Found, add_command, ids_at, must_be_free, other_addresses, probe_all};
 use super::moves::{Finding, Report};
 use super::other_clusters::Claim;
 use super::transport::member_addresses;
@@ -212,9 +212,12 @@ pub(super) async fn report_move(
 /// or the reasons why it is none.
 pub(super) async fn ask_for_id(config: &Config, members: &Found) -> Result<MemberId, Vec<String>> {
     for id in ids_at(&config.initial_advertise_peer_urls, &config.initial_cluster_token) {
-        let answer = ask(config, Request::new(config, id), members).await?;
-        if !answer.is_taken {
-            return Ok(answer.id.into());
+        // A member that has moved away from this URL still has its ID, and may respond with it.
+        if must_be_free(id, members).is_ok() {
+            let answer = ask(config, Request::new(config, id), members).await?;
+            if !answer.is_taken {
+                return Ok(answer.id.into());
+            }
         }
     }
     Err(vec![
