@@ -234,6 +234,7 @@ struct Readme;
 #[doc = include_str!("../../../docs/library/large-states.md")]
 #[doc = include_str!("../../../docs/library/state-machines.md")]
 #[doc = include_str!("../../../docs/library/time.md")]
+#[doc = include_str!("../../../docs/library/leader-jobs.md")]
 #[doc = include_str!("../../../docs/library/change-feed.md")]
 #[cfg_attr(feature = "tls", doc = include_str!("../../../docs/library/clients.md"))]
 struct Guide;
