@@ -31,6 +31,8 @@ pub struct Schedule {
     stride: u64,
     /// The indexes of the last snapshots, oldest first.
     snapshots: [Index; 3],
+    /// The entry of a dispute from before the restart.
+    disputed: Option<Index>,
 }
 
 /// An entry after which a replica takes a fingerprint.
@@ -46,7 +48,15 @@ impl Schedule {
     /// Creates a schedule for a node with this [`entries`](raft_core::SnapshotPolicy::entries).
     pub fn new(snapshot_entries: u64) -> Self {
         let entries = if snapshot_entries == 0 { STRIDE_MAX } else { snapshot_entries };
-        Self { stride: entries.min(STRIDE_MAX).next_power_of_two(), snapshots: [Index::ZERO; 3] }
+        let stride = entries.min(STRIDE_MAX).next_power_of_two();
+        Self { stride, snapshots: [Index::ZERO; 3], disputed: None }
+    }
+
+    /// Records that the node starts with a state that includes the entries up to `start`. If it
+    /// applies a `disputed` entry again, that's a point, because the result may be another one now.
+    pub fn start_at(&mut self, start: Index, disputed: Option<Index>) {
+        self.snapshots = [start; 3];
+        self.disputed = disputed.filter(|index| *index > start);
     }
 
     /// Returns the usual distance between two points, which is a power of two.
@@ -64,6 +74,9 @@ impl Schedule {
     pub fn point_between(&self, applied: Index, last: Index, doublings: u32) -> Option<Point> {
         if last <= applied {
             return None;
+        }
+        if let Some(index) = self.disputed.filter(|index| applied < *index && *index <= last) {
+            return Some(Point { index, may_clone: true });
         }
         let shift = (applied.get() ^ last.get()).ilog2();
         let index = Index::new((last.get() >> shift) << shift);
@@ -88,6 +101,7 @@ pub const fn roundness(index: Index) -> u64 {
 /// Adds a fingerprint to a replica's list, which is ordered by index. An old fingerprint stays only
 /// while it's rounder than all later ones, or if it's that of the replica's backup.
 pub fn keep_fingerprint(all: &mut Vec<(Index, u64)>, index: Index, fingerprint: u64) {
+    all.retain(|(other, _)| *other != index);
     let place = all.partition_point(|(other, _)| *other <= index);
     all.insert(place, (index, fingerprint));
     let recent_from = all.len().saturating_sub(RECENT);
@@ -200,6 +214,15 @@ mod tests {
                 assert!(has_all, "{entries} entries, {doublings} doublings");
             }
         }
+    }
+
+    #[test]
+    fn a_restarted_node_hashes_a_disputed_entry_again_and_soon_clones_again() {
+        let mut schedule = Schedule::new(16);
+        schedule.start_at(Index::new(4100), Some(Index::new(4105)));
+        let due = |applied, last| schedule.point_between(Index::new(applied), Index::new(last), 0);
+        assert_eq!(due(4100, 4110), Some(Point { index: Index::new(4105), may_clone: true }));
+        assert_eq!(due(4110, 4120), Some(Point { index: Index::new(4112), may_clone: true }));
     }
 
     /// Returns where a large state is cloned, if its snapshots are `distance` entries apart.

@@ -12,7 +12,20 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use crate::{Membership, NodeId};
+use crate::{Index, Membership, NodeId};
+
+/// What a replica stores about a difference that no quorum has decided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Dispute {
+    /// A member that had another state.
+    pub peer: NodeId,
+    /// The entry after which the states differed.
+    pub index: Index,
+    /// This replica's hash at that entry, if it still has one.
+    pub hash: Option<u64>,
+    /// Identifies the program that computed the hash, because another one may hash differently.
+    pub build: u32,
+}
 
 /// The result of comparing this replica's state with the other members' states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

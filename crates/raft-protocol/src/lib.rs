@@ -151,7 +151,7 @@ mod vote;
 pub use self::change::{Change, ChangeError, ChangeRequest, Promotion};
 pub use self::checksum::Checksum;
 pub use self::compaction::SnapshotPolicy;
-pub use self::comparison::{Comparison, Verdict};
+pub use self::comparison::{Comparison, Dispute, Verdict};
 pub use self::config::{ClockBound, Limits, RaftConfig};
 pub use self::entries::Entries;
 pub use self::entry::{Entry, EntryId, LogSlice, Origin, Payload, PayloadKind, SliceError};

@@ -2,6 +2,7 @@
 
 #![cfg(feature = "serde")]
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -226,18 +227,18 @@ async fn large_states_are_compared_although_no_two_snapshots_are_of_the_same_ent
     expect_only_the_third_to_be_wrong(nodes).await;
 }
 
-#[tokio::test]
-async fn a_dispute_about_a_large_state_outlasts_a_restart_and_ends_when_a_majority_agrees() {
-    let directory = tempfile::tempdir().unwrap();
+fn disputes(nodes: &[Replicated<Queue>; 3]) -> usize {
+    nodes.iter().filter(|node| node.raft().is_state_disputed()).count()
+}
+
+/// Gives three nodes three different large states, and restarts them without their faults.
+async fn restarted_in_dispute(directory: &Path) -> [Replicated<Queue>; 3] {
     let start = |network: &Loopback| {
         [1, 2, 3].map(|id: u64| {
-            let storage = FileStorage::open(directory.path().join(id.to_string())).unwrap();
+            let storage = FileStorage::open(directory.join(id.to_string())).unwrap();
             let builder = Raft::builder(with_snapshots_every(60, id)).storage(storage);
             builder.transport(network.join()).replicate(Queue::with_ballast(LARGE)).unwrap()
         })
-    };
-    let disputes = |nodes: &[Replicated<Queue>; 3]| {
-        nodes.iter().filter(|node| node.raft().is_state_disputed()).count()
     };
     let network = Loopback::network();
     let nodes = start(&network);
@@ -260,6 +261,42 @@ async fn a_dispute_about_a_large_state_outlasts_a_restart_and_ends_when_a_majori
         catch_up(node).await;
     }
     assert_eq!(disputes(&nodes), 3);
+    nodes
+}
+
+/// Returns when the first node knows that the member is gone.
+async fn remove(nodes: &[Replicated<Queue>; 3], member: usize) {
+    let (first, id) = (nodes[0].raft(), nodes[member].raft().id());
+    until("the removal", async || {
+        for node in nodes {
+            drop(node.raft().remove_member(id).await);
+        }
+        let is_member = first.status().borrow().membership.members().contains_key(&id);
+        (!is_member).then_some(())
+    })
+    .await;
+    catch_up(&nodes[0]).await;
+}
+
+#[tokio::test]
+async fn a_stored_dispute_outlasts_its_peer_and_ends_without_a_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = restarted_in_dispute(directory.path()).await;
+    let first = nodes[0].raft();
+    remove(&nodes, 1).await;
+    assert!(first.is_state_disputed(), "the two remaining nodes still differ");
+
+    // The first node is now a majority, but it has only the stored hash to show that.
+    remove(&nodes, 2).await;
+    until("the agreement", async || (!first.is_state_disputed()).then_some(())).await;
+    assert!(!first.is_proven_wrong());
+    stop(nodes).await;
+}
+
+#[tokio::test]
+async fn a_dispute_about_a_large_state_outlasts_a_restart_and_ends_when_a_majority_agrees() {
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = restarted_in_dispute(directory.path()).await;
 
     // The restart has removed the faults, so the next command makes the states equal.
     let next_comparison = (nodes[0].raft().applied_index().get() + 2).next_power_of_two();

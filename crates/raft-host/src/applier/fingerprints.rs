@@ -1,6 +1,6 @@
 //! Freezes the state for the fingerprints that replicas compare.
 
-use raft_core::{FatalError, Fingerprint};
+use raft_core::{FatalError, Fingerprint, Index};
 
 use super::Applier;
 use crate::comparison::Point;
@@ -23,6 +23,11 @@ impl Applier {
         self.machine.timing().is_some() && !self.is_on_disk()
     }
 
+    /// Returns the last entry that the state includes, even if a database is ahead of the log.
+    pub fn last_included(&self) -> Index {
+        self.held.index.max(self.reached.index)
+    }
+
     /// Asks for a fingerprint at a point of the next batch.
     pub fn plan_fingerprint(&mut self, point: Point) {
         self.planned = Some(point);
@@ -43,7 +48,8 @@ impl Applier {
         let mut fingerprint = self.quick_fingerprint();
         if fingerprint.is_none() && point.may_clone && self.is_compared_at_snapshots() {
             // A snapshot that nobody reads costs only its clone, which the fingerprint keeps.
-            let snapshot = self.machine.snapshot()?;
+            // If it fails, this point is skipped, and the next real snapshot reports the error.
+            let snapshot = self.machine.snapshot();
             fingerprint = self.quick_fingerprint();
             drop(snapshot);
         }

@@ -40,10 +40,9 @@ const RESTATES: u8 = 2;
 const WENT_BACK: u8 = 4;
 const DIVERGED: u8 = 8;
 
-/// Release 0.4 refuses these, so it can't be used to serve or back up a copy that may be wrong.
+/// Release 0.4 refuses these two, so it can't be used to serve a copy that is proven wrong.
 const HAS_VERDICT: u8 = 16;
 const WRONG_STATE: u8 = 32;
-const HAS_DISPUTE: u8 = 64;
 
 /// Encodes a membership.
 pub fn encode_membership(membership: &Membership) -> Bytes {
@@ -72,8 +71,7 @@ pub(crate) fn put_membership(membership: &Membership, out: &mut BytesMut) {
         | flag(membership.standing == Standing::SetBack, WENT_BACK)
         | flag(membership.standing == Standing::Diverged, DIVERGED)
         | flag(membership.findings.log.is_some(), HAS_VERDICT)
-        | flag(membership.findings.has_wrong_state, WRONG_STATE)
-        | flag(membership.findings.dispute.is_some(), HAS_DISPUTE);
+        | flag(membership.findings.has_wrong_state, WRONG_STATE);
     out.put_u8(if flags == 0 { VERSION_WITHOUT_HISTORY } else { VERSION });
     put_varint(out, membership.id().term.get());
     put_varint(out, membership.id().index.get());
@@ -119,10 +117,6 @@ pub(crate) fn put_membership(membership: &Membership, out: &mut BytesMut) {
     if let Some(verdict) = membership.findings.log {
         verdict.encode(out);
     }
-    if let Some((peer, index)) = membership.findings.dispute {
-        put_varint(out, peer.get());
-        put_varint(out, index.get());
-    }
 }
 
 fn put_history(history: &History, out: &mut BytesMut) {
@@ -154,7 +148,7 @@ fn take_additions(
 ) -> Result<Membership, CodecError> {
     let flags = reader.byte("membership flags")?;
     let has_two_standings = flags & WENT_BACK != 0 && flags & DIVERGED != 0;
-    if flags == 0 || flags >= HAS_DISPUTE << 1 || has_two_standings {
+    if flags == 0 || flags >= WRONG_STATE << 1 || has_two_standings {
         return Err(CodecError::Invalid("membership flags", u64::from(flags)));
     }
     let history = (flags & HAS_HISTORY != 0).then(|| take_history(reader)).transpose()?;
@@ -164,15 +158,8 @@ fn take_additions(
     membership.findings = Findings {
         log: (flags & HAS_VERDICT != 0).then(|| Verdict::decode(reader)).transpose()?,
         has_wrong_state: flags & WRONG_STATE != 0,
-        dispute: (flags & HAS_DISPUTE != 0).then(|| take_dispute(reader)).transpose()?,
     };
     Ok(membership)
-}
-
-fn take_dispute(reader: &mut Reader) -> Result<(NodeId, Index), CodecError> {
-    let peer = reader.varint("disputing peer")?;
-    let peer = NodeId::new(peer).ok_or(CodecError::Invalid("disputing peer", peer))?;
-    Ok((peer, Index::new(reader.varint("disputed index")?)))
 }
 
 pub(crate) fn take_membership(reader: &mut Reader) -> Result<Membership, CodecError> {

@@ -4,11 +4,13 @@
 //! of the initial membership, and the id of that membership is the floor.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use super::Findings;
+use crate::history::Leadership;
 use crate::membership::Standing;
 use crate::server_state::ServerState;
-use crate::{EntryId, History, Membership};
+use crate::{Dispute, EntryId, History, Index, Membership, NodeId, Term};
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct ReplicaNote {
@@ -22,26 +24,68 @@ pub(super) struct ReplicaNote {
     /// The entry that changed this replica's address, until a peer has reached it there. It's
     /// stored as `restates`, which version 0.4 ignores in a note.
     pub(super) moved_by: Option<EntryId>,
+    /// It's stored in place of the leaders of a history, which a note has no other use for. Version
+    /// 0.4 refuses unknown flags, but it ignores a note's history once the log has committed one.
+    dispute: Option<Dispute>,
 }
 
 impl ReplicaNote {
     pub(super) fn decode(stored: &Membership) -> Self {
         let (standing, findings) = (stored.standing, stored.findings);
-        let (admitted_by, moved_by) = (stored.history.clone(), stored.restates);
-        Self { floor: stored.id(), standing, admitted_by, findings, moved_by }
+        let history = stored.history.as_ref();
+        let dispute = history.and_then(|history| decode_dispute(&history.leaderships));
+        let admitted_by = history
+            .filter(|history| history.leaderships.first().is_none_or(|first| first.nonce != 0))
+            .map(|history| Arc::new(history.name_only()));
+        let moved_by = stored.restates;
+        Self { floor: stored.id(), standing, admitted_by, findings, moved_by, dispute }
     }
 
-    fn encode(&self, initial: Option<&Membership>) -> Membership {
+    fn encode(&self, initial: Option<&Membership>, committed: Option<&History>) -> Membership {
         let members = initial.map(|initial| initial.members.clone()).unwrap_or_default();
         let mut stored = Membership::bootstrap(members).brought_by(self.floor);
         stored.restates = self.moved_by;
         (stored.history, stored.standing) = (self.admitted_by.clone(), self.standing);
         stored.findings = self.findings;
+        if let Some((dispute, history)) = self.dispute.zip(committed) {
+            let history = self.admitted_by.as_deref().unwrap_or(history).name_only();
+            let leaderships = self.encode_dispute(dispute);
+            stored.history = Some(Arc::new(History { leaderships, ..history }));
+        }
         stored
+    }
+
+    fn encode_dispute(&self, Dispute { peer, index, hash, build }: Dispute) -> Vec<Leadership> {
+        let first = EntryId::new(Term::new(peer.get()), index);
+        let place = Leadership { first, nonce: u32::from(self.admitted_by.is_some()) };
+        let own = hash.map(|hash| EntryId::new(Term::new(hash), index));
+        core::iter::once(place).chain(own.map(|first| Leadership { first, nonce: build })).collect()
     }
 }
 
+fn decode_dispute(leaderships: &[Leadership]) -> Option<Dispute> {
+    let (place, own) = (leaderships.first()?.first, leaderships.get(1));
+    Some(Dispute {
+        peer: NodeId::new(place.term.get())?,
+        index: place.index,
+        hash: own.map(|own| own.first.term.get()),
+        build: own.map_or(0, |own| own.nonce),
+    })
+}
+
 impl ServerState {
+    pub(crate) const fn dispute(&self) -> Option<Dispute> {
+        self.replica.note.dispute
+    }
+
+    pub(crate) fn set_dispute(&mut self, dispute: Option<Dispute>) {
+        // A replica that has nothing from a leader has computed no state.
+        if !self.is_at_origin() && self.commit_index() > Index::ZERO && dispute != self.dispute() {
+            self.replica.note.dispute = dispute;
+            self.note_findings(self.replica.note.findings);
+        }
+    }
+
     pub(super) fn raise_floor(&mut self, floor: EntryId) {
         self.replica.note.floor = self.replica.note.floor.max(floor);
         self.replica.is_note_due = true;
@@ -60,6 +104,7 @@ impl ServerState {
             return None;
         }
         let initial = self.log.memberships().first().filter(|first| first.id() == EntryId::ZERO);
-        Some(self.replica.note.encode(initial))
+        let history = self.membership.history().filter(|_| self.has_committed_history());
+        Some(self.replica.note.encode(initial, history))
     }
 }

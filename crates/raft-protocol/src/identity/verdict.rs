@@ -23,8 +23,6 @@ pub(crate) struct Findings {
     pub(crate) log: Option<Verdict>,
     /// Whether the host has found that the state differs from the majority's.
     pub(crate) has_wrong_state: bool,
-    /// A member that had another state after this entry, while no quorum showed who was wrong.
-    pub(crate) dispute: Option<(NodeId, Index)>,
 }
 
 /// The finding that a log is wrong. Of two verdicts about one fork, the accepted one holds, so only
@@ -115,24 +113,10 @@ impl ServerState {
     }
 
     pub(crate) fn mark_state_wrong(&mut self) {
-        if self.has_computed_state() && !self.has_wrong_state() {
+        // A replica that has nothing from a leader has computed no state.
+        if !self.is_at_origin() && self.commit_index() > Index::ZERO && !self.has_wrong_state() {
             self.note_findings(Findings { has_wrong_state: true, ..self.replica.note.findings });
         }
-    }
-
-    pub(crate) const fn dispute(&self) -> Option<(NodeId, Index)> {
-        self.replica.note.findings.dispute
-    }
-
-    pub(crate) fn set_dispute(&mut self, dispute: Option<(NodeId, Index)>) {
-        if self.has_computed_state() && dispute != self.dispute() {
-            self.note_findings(Findings { dispute, ..self.replica.note.findings });
-        }
-    }
-
-    /// A replica that has nothing from a leader has computed no state.
-    fn has_computed_state(&self) -> bool {
-        !self.is_at_origin() && self.commit_index() > Index::ZERO
     }
 
     /// Records the decision of an operator to keep this copy. Returns whether it was stopped.
@@ -147,7 +131,7 @@ impl ServerState {
         self.accept_left_behind() || was_stopped
     }
 
-    fn note_findings(&mut self, findings: Findings) {
+    pub(super) fn note_findings(&mut self, findings: Findings) {
         self.replica.note.findings = findings;
         self.raise_floor(self.note_floor());
         self.write_commit_hint();

@@ -195,15 +195,15 @@ impl RaftNode {
     }
 
     /// Returns what [`set_dispute`](Self::set_dispute) has stored, even before a restart.
-    pub const fn dispute(&self) -> Option<(NodeId, Index)> {
+    pub const fn dispute(&self) -> Option<crate::Dispute> {
         self.state.server.dispute()
     }
 
     /// Stores that a member had another state after an entry, and that no quorum showed which of
     /// the two was wrong. Pass `None` once that's settled.
     ///
-    /// The node only remembers this for you. Release 0.4 refuses a log that has a dispute.
-    pub fn set_dispute(&mut self, dispute: Option<(NodeId, Index)>) {
+    /// The node only remembers this for you. Release 0.4 ignores it.
+    pub fn set_dispute(&mut self, dispute: Option<crate::Dispute>) {
         self.state.server.set_dispute(dispute);
     }
 

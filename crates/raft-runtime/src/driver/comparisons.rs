@@ -8,12 +8,13 @@
 //! couldn't apply.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_core::{Apply, Fingerprint, Index, Time, Verdict};
+use raft_core::{Apply, Dispute, Fingerprint, Index, Time, Verdict};
 use raft_host::comparison::{Finding, Point, Schedule, keep_fingerprint, roundness};
 use raft_host::{Applier, FIRST};
 use tokio::task::JoinSet;
@@ -61,7 +62,7 @@ struct State {
 #[derive(Default)]
 struct Backlog {
     is_hashing: bool,
-    /// The roundest of the jobs that have come up meanwhile. The others are dropped.
+    /// The roundest of the points that have come up meanwhile. The others are dropped.
     waiting: Option<Job>,
 }
 
@@ -80,6 +81,28 @@ impl Comparisons {
             due_at: Time::ZERO,
             taken: Index::ZERO,
             state: Arc::new(State { running: Arc::downgrade(running), ..State::default() }),
+        }
+    }
+
+    /// Continues after a restart, and tries to settle the dispute that the replica has stored.
+    pub(crate) fn resume(&mut self, applier: &Applier, dispute: Option<Dispute>, pool: &Pool) {
+        let start = applier.last_included();
+        self.schedule.start_at(start, dispute.map(|dispute| dispute.index));
+        let Some((dispute, running)) = dispute.zip(self.state.running.upgrade()) else { return };
+        // The stored hash could convict a state that's right if the entry is applied again, or if
+        // this build hashes differently.
+        let still_holds = dispute.index <= start && dispute.build == running.build;
+        if let Some(hash) = dispute.hash.filter(|_| still_holds) {
+            keep_fingerprint(&mut running.shared.health.fingerprints.lock(), dispute.index, hash);
+        }
+        let (state, pause) = (Arc::clone(&self.state), running.timeouts.retry_interval);
+        pool.run(move || state.start_asking(pause));
+    }
+
+    /// Forgets the fingerprints of a state that the leader's snapshot has replaced.
+    pub(crate) fn forget_state(&self) {
+        if let Some(running) = self.state.running.upgrade() {
+            running.shared.health.fingerprints.lock().retain(|(index, _)| *index == FIRST.index);
         }
     }
 
@@ -129,11 +152,20 @@ impl Comparisons {
     fn submit(&mut self, pool: &Pool, job: Job) {
         self.taken = job.index;
         let mut backlog = self.state.backlog.lock();
+        let was_hashing = std::mem::replace(&mut backlog.is_hashing, true);
+        // A job that waits keeps its clone or view alive, so only the points on which the members
+        // depend may wait.
+        let may_wait = !was_hashing || job.interval.is_some();
         let waiting = backlog.waiting.as_ref();
-        if waiting.is_none_or(|waiting| roundness(waiting.index) <= roundness(job.index)) {
-            backlog.waiting = Some(job);
+        let is_roundest =
+            waiting.is_none_or(|other| roundness(other.index) <= roundness(job.index));
+        let unused = if may_wait && is_roundest { backlog.waiting.replace(job) } else { Some(job) };
+        drop(backlog);
+        if let Some(job) = unused {
+            // Freeing a large clone takes long.
+            pool.run(move || drop(job));
         }
-        if !std::mem::replace(&mut backlog.is_hashing, true) {
+        if !was_hashing {
             let state = Arc::clone(&self.state);
             pool.run(move || {
                 while let Some(job) = state.next_job() {
@@ -154,7 +186,8 @@ impl State {
     fn hash(self: Arc<Self>, Job { index, frozen, interval }: Job) {
         let Some(running) = self.running.upgrade() else { return };
         let began = running.metrics.clock.now();
-        let fingerprint = frozen();
+        // A panic of the application's code counts as a hash that has failed.
+        let fingerprint = catch_unwind(AssertUnwindSafe(frozen)).ok().flatten();
         let took = running.metrics.clock.now().since(began);
         if let Some(interval) = interval {
             let doublings = match self.doublings.load(Ordering::Relaxed) {
@@ -166,9 +199,13 @@ impl State {
         }
         let Some(fingerprint) = fingerprint else { return };
         keep_fingerprint(&mut running.shared.health.fingerprints.lock(), index, fingerprint);
+        // The peers may be slower than this node.
+        self.start_asking(running.timeouts.retry_interval + 2 * took);
+    }
+
+    fn start_asking(self: Arc<Self>, pause: Duration) {
         if !self.is_asking.swap(true, Ordering::AcqRel) {
-            // The peers may be slower than this node.
-            tokio::spawn(self.ask(running.timeouts.retry_interval + 2 * took));
+            tokio::spawn(self.ask(pause));
         }
     }
 
@@ -181,7 +218,8 @@ impl State {
         for attempt in 1.. {
             let Some(own) = self.running.upgrade() else { return };
             let finding = compare(&own).await;
-            has_differed |= finding.difference.is_some();
+            let is_disputed = own.shared.health.is_disputed.load(Ordering::Acquire);
+            has_differed |= is_disputed || finding.difference.is_some();
             let is_done = match (finding.verdict, finding.difference) {
                 (Verdict::Right, None) | (Verdict::Wrong, _) => true,
                 _ => !has_differed && attempt >= ATTEMPTS_MAX,

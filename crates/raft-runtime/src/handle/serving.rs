@@ -41,7 +41,8 @@ impl Raft {
     }
 
     /// Accepts this replica's data as it is, although it was [proven wrong](Self::is_proven_wrong),
-    /// and serves it again. This needs no quorum, and does nothing on a replica that is serving.
+    /// and serves it again. This needs no quorum. It also ends a
+    /// [dispute](Self::is_state_disputed), until a comparison finds a difference again.
     ///
     /// If the log is wrong, one call resumes all members that have this log, and gives up the
     /// writes that it lacks. If the state is wrong, the next comparison can stop the replica again.

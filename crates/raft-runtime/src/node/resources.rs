@@ -159,6 +159,8 @@ impl Resources {
         let watch = Watch::new(&applier, &node, patience, newcomer, Arc::clone(manager));
         let (ended_sender, ended) = watch::channel(None);
         let running = self.running((&group, &applier), &shared, ended, settings, types);
+        let mut comparisons = Comparisons::new(&running, settings.config.snapshots.entries);
+        comparisons.resume(&applier, node.dispute(), &self.pool);
         let application = Application::new(
             applier,
             group,
@@ -169,7 +171,7 @@ impl Resources {
                 pool: self.pool.clone(),
                 backlog_bytes_max: settings.config.limits.apply_backlog_bytes_max,
                 registry: Arc::clone(&self.registry),
-                comparisons: Comparisons::new(&running, settings.config.snapshots.entries),
+                comparisons,
                 has_feed: settings.check_command.is_some(),
             },
         );

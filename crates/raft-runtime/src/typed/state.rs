@@ -101,7 +101,9 @@ use crate::typed::encoding::Encoding;
 /// Taking a snapshot needs about **2.2 times the in-memory size of your state**, including the
 /// state itself. The node encodes the clone into a scratch file
 /// and drops the clone. It then decodes the file to check that the snapshot is readable. The
-/// decoded copy shares nothing with the live state, even if you use `Arc`.
+/// decoded copy shares nothing with the live state, even if you use `Arc`. A clone also lives
+/// until it's hashed for a comparison, so if that takes longer than the time between two clones,
+/// plan for one more.
 ///
 /// A node that installs a snapshot from a peer also holds the encoded snapshot in memory, so plan
 /// for 2.5 times the size of the state, plus its encoded size. For details, see

@@ -21,8 +21,9 @@ impl Node {
         let is_meant = [0, own.member_id].contains(&request.member_id)
             && [AlarmType::None.into(), own.alarm].contains(&request.alarm);
         let alarm = (is_meant && self.raft.awaits_operator()).then_some(own);
+        let is_disputed = is_meant && self.raft.is_state_disputed();
         match AlarmAction::try_from(request.action) {
-            Ok(AlarmAction::Deactivate) if alarm.is_some() => {
+            Ok(AlarmAction::Deactivate) if alarm.is_some() || is_disputed => {
                 tracing::info!(target: "audit", "{caller} disarmed the CORRUPT alarm");
                 self.raft.resume_serving().await.map_err(|_| EtcdError::Stopped)?;
             }

@@ -171,10 +171,13 @@ fn a_wrong_state_is_stored_but_does_not_spread() {
 
 #[test]
 fn a_dispute_is_stored_until_it_is_settled_and_stops_nothing() {
-    let (mut state, dispute) = (lacking(group(3)), Some((peer(2).node, Index::new(5))));
+    let mut state = lacking(group(3));
+    let (peer, index) = (peer(2).node, Index::new(5));
+    let dispute = Some(crate::Dispute { peer, index, hash: Some(u64::MAX), build: 7 });
     state.set_dispute(dispute);
     let mut state = started(with_note_of(&mut state));
     assert_eq!(state.dispute(), dispute);
+    assert!(state.replica.note.admitted_by.is_none());
     assert!(!state.is_stopped());
     state.set_dispute(None);
     assert_eq!(started(with_note_of(&mut state)).dispute(), None);

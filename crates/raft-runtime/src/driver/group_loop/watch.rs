@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_core::{Index, RaftNode, ReadMode, Time, Trouble, Verdict};
+use raft_core::{Dispute, Index, RaftNode, ReadMode, Time, Trouble, Verdict};
 use raft_host::Applier;
 use raft_host::comparison::{Difference, Finding};
 use raft_storage::SnapshotManager;
@@ -51,7 +51,7 @@ impl Watch {
         newcomer: Option<Box<Newcomer>>,
         snapshots: Arc<SnapshotManager>,
     ) -> Self {
-        let disputed = |(peer, index)| Difference { peer, index, is_disputed: true };
+        let disputed = |Dispute { peer, index, .. }| Difference { peer, index, is_disputed: true };
         Self {
             needs_read_index: applier.unconfirmed().is_some(),
             unreadable: None,
@@ -107,13 +107,13 @@ impl GroupLoop {
             self.node.mark_state_wrong();
         }
         let difference = finding.remaining(self.watch.difference);
-        // Until its clock starts, a typed group can go back to release 0.4, which would refuse a
-        // log with a dispute. That release may hash the same states alike, so it's a way out.
-        let may_go_back = self.shared.has_timing && !self.shared.has_stamp();
         let dispute = difference.filter(|difference| difference.is_disputed);
-        if dispute.is_none() || !may_go_back {
-            self.node.set_dispute(dispute.map(|dispute| (dispute.peer, dispute.index)));
-        }
+        let dispute = dispute.map(|Difference { peer, index, .. }| {
+            let all = self.shared.health.fingerprints.lock();
+            let hash = all.iter().find(|(at, _)| *at == index).map(|(_, hash)| *hash);
+            Dispute { peer, index, hash, build: self.running.build }
+        });
+        self.node.set_dispute(dispute);
         if std::mem::replace(&mut self.watch.difference, difference) != difference || is_wrong {
             self.publish(true);
         }
@@ -123,6 +123,10 @@ impl GroupLoop {
         if self.node.keep_log(now) {
             tracing::warn!(target: "decision", "serving again: an operator accepted this data");
         }
+        if self.watch.difference.take().is_some() {
+            tracing::warn!(target: "decision", "an operator dismissed a difference between states");
+        }
+        self.node.set_dispute(None);
         self.publish(true);
         // The caller may have dropped its future.
         let _ = done.send(());
@@ -134,8 +138,10 @@ impl GroupLoop {
         self.add_obstacle(&mut troubles);
         let members = self.node.state().membership();
         troubles.extend(self.watch.newcomer.iter().flat_map(|it| it.troubles(members)));
-        let difference = self.watch.difference;
-        let difference = difference.filter(|known| members.members().contains_key(&known.peer));
+        // A dispute outlasts the removal of its peer, because the other members may differ too.
+        let still_counts =
+            |known: &Difference| known.is_disputed || members.members().contains_key(&known.peer);
+        let difference = self.watch.difference.filter(still_counts);
         let differs = difference.map(|difference| difference.peer);
         let is_disputed = difference.is_some_and(|difference| difference.is_disputed);
         self.shared.health.is_disputed.store(is_disputed, Ordering::Release);
