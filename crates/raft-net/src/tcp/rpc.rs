@@ -314,7 +314,7 @@ pub(super) enum Connection {
 pub(super) struct Calls {
     client: Client,
     address: String,
-    hello: Hello,
+    hello: Box<Hello>,
     number: RequestNumber,
     welcome: Option<Welcome>,
 }
@@ -339,7 +339,7 @@ impl Calls {
         hello: Hello,
         limit: Duration,
     ) -> Result<(Self, Welcome), DialError> {
-        let (client, address) = (client.clone(), address.to_owned());
+        let (client, address, hello) = (client.clone(), address.to_owned(), Box::new(hello));
         let mut calls =
             Self { client, address, hello, number: RequestNumber::first(), welcome: None };
         let (welcome, _) = calls.call(calls.begin(), RESPONSE_BYTES_MAX, limit).await?;

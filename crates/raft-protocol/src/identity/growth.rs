@@ -105,7 +105,7 @@ impl GrowthEvidence {
             return after(ours.since.index);
         };
         let own = ours.leaderships.iter().find(|leader| leader.first > shared.first);
-        own.map_or(after(shared.first.index), |leader| leader.first.index)
+        own.map_or_else(|| after(shared.first.index), |leader| leader.first.index)
     }
 }
 

@@ -24,7 +24,9 @@ struct Events(UnboundedSender<TransportEvent>);
 
 impl InboundHandler for Events {
     fn deliver(&self, events: Vec<TransportEvent>) {
-        events.into_iter().for_each(|event| drop(self.0.send(event)));
+        for event in events {
+            drop(self.0.send(event));
+        }
     }
 }
 
