@@ -21,10 +21,6 @@ pub struct Dispute {
     pub peer: NodeId,
     /// The entry after which the states differed.
     pub index: Index,
-    /// This replica's hash at that entry, if it still has one.
-    pub hash: Option<u64>,
-    /// Identifies the program that computed the hash, because another one may hash differently.
-    pub build: u32,
 }
 
 /// The result of comparing this replica's state with the other members' states.

@@ -279,16 +279,17 @@ async fn remove(nodes: &[Replicated<Queue>; 3], member: usize) {
 }
 
 #[tokio::test]
-async fn a_stored_dispute_outlasts_its_peer_and_ends_without_a_write() {
+async fn a_stored_dispute_outlasts_its_peer_and_can_be_dismissed() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = restarted_in_dispute(directory.path()).await;
     let first = nodes[0].raft();
     remove(&nodes, 1).await;
     assert!(first.is_state_disputed(), "the two remaining nodes still differ");
 
-    // The first node is now a majority, but it has only the stored hash to show that.
+    // The first node is now a majority, but it takes no fingerprint without further writes.
     remove(&nodes, 2).await;
-    until("the agreement", async || (!first.is_state_disputed()).then_some(())).await;
+    first.resume_serving().await.unwrap();
+    until("the dismissal", async || (!first.is_state_disputed()).then_some(())).await;
     assert!(!first.is_proven_wrong());
     stop(nodes).await;
 }

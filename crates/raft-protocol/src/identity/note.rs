@@ -4,7 +4,7 @@
 //! of the initial membership, and the id of that membership is the floor.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
+use alloc::vec;
 
 use super::Findings;
 use crate::history::Leadership;
@@ -33,9 +33,11 @@ impl ReplicaNote {
     pub(super) fn decode(stored: &Membership) -> Self {
         let (standing, findings) = (stored.standing, stored.findings);
         let history = stored.history.as_ref();
-        let dispute = history.and_then(|history| decode_dispute(&history.leaderships));
+        // An initial membership that no note has replaced yet may list real leaders.
+        let is_note = stored.id() != EntryId::ZERO;
+        let dispute = history.filter(|_| is_note).and_then(|history| decode_dispute(history));
         let admitted_by = history
-            .filter(|history| history.leaderships.first().is_none_or(|first| first.nonce != 0))
+            .filter(|history| dispute.is_none() || history.leaderships[0].nonce != 0)
             .map(|history| Arc::new(history.name_only()));
         let moved_by = stored.restates;
         Self { floor: stored.id(), standing, admitted_by, findings, moved_by, dispute }
@@ -49,28 +51,17 @@ impl ReplicaNote {
         stored.findings = self.findings;
         if let Some((dispute, history)) = self.dispute.zip(committed) {
             let history = self.admitted_by.as_deref().unwrap_or(history).name_only();
-            let leaderships = self.encode_dispute(dispute);
+            let first = EntryId::new(Term::new(dispute.peer.get()), dispute.index);
+            let leaderships = vec![Leadership { first, nonce: self.admitted_by.is_some().into() }];
             stored.history = Some(Arc::new(History { leaderships, ..history }));
         }
         stored
     }
-
-    fn encode_dispute(&self, Dispute { peer, index, hash, build }: Dispute) -> Vec<Leadership> {
-        let first = EntryId::new(Term::new(peer.get()), index);
-        let place = Leadership { first, nonce: u32::from(self.admitted_by.is_some()) };
-        let own = hash.map(|hash| EntryId::new(Term::new(hash), index));
-        core::iter::once(place).chain(own.map(|first| Leadership { first, nonce: build })).collect()
-    }
 }
 
-fn decode_dispute(leaderships: &[Leadership]) -> Option<Dispute> {
-    let (place, own) = (leaderships.first()?.first, leaderships.get(1));
-    Some(Dispute {
-        peer: NodeId::new(place.term.get())?,
-        index: place.index,
-        hash: own.map(|own| own.first.term.get()),
-        build: own.map_or(0, |own| own.nonce),
-    })
+fn decode_dispute(history: &History) -> Option<Dispute> {
+    let EntryId { term, index } = history.leaderships.first()?.first;
+    Some(Dispute { peer: NodeId::new(term.get())?, index })
 }
 
 impl ServerState {

@@ -84,19 +84,10 @@ impl Comparisons {
         }
     }
 
-    /// Continues after a restart, and tries to settle the dispute that the replica has stored.
-    pub(crate) fn resume(&mut self, applier: &Applier, dispute: Option<Dispute>, pool: &Pool) {
-        let start = applier.last_included();
-        self.schedule.start_at(start, dispute.map(|dispute| dispute.index));
-        let Some((dispute, running)) = dispute.zip(self.state.running.upgrade()) else { return };
-        // The stored hash could convict a state that's right if the entry is applied again, or if
-        // this build hashes differently.
-        let still_holds = dispute.index <= start && dispute.build == running.build;
-        if let Some(hash) = dispute.hash.filter(|_| still_holds) {
-            keep_fingerprint(&mut running.shared.health.fingerprints.lock(), dispute.index, hash);
-        }
-        let (state, pause) = (Arc::clone(&self.state), running.timeouts.retry_interval);
-        pool.run(move || state.start_asking(pause));
+    /// Continues after a restart. Only a new fingerprint can settle a stored dispute, because one
+    /// from before the restart could convict a state that has been replaced since.
+    pub(crate) fn resume(&mut self, applier: &Applier, dispute: Option<Dispute>) {
+        self.schedule.start_at(applier.last_included(), dispute.map(|dispute| dispute.index));
     }
 
     /// Forgets the fingerprints of a state that the leader's snapshot has replaced.

@@ -160,7 +160,7 @@ impl Resources {
         let (ended_sender, ended) = watch::channel(None);
         let running = self.running((&group, &applier), &shared, ended, settings, types);
         let mut comparisons = Comparisons::new(&running, settings.config.snapshots.entries);
-        comparisons.resume(&applier, node.dispute(), &self.pool);
+        comparisons.resume(&applier, node.dispute());
         let application = Application::new(
             applier,
             group,

@@ -1,7 +1,8 @@
 //! Serves `raftctl alarm list` and `raftctl alarm disarm`.
 //!
 //! A service has one alarm: `CORRUPT`, on a node that has stopped serving because its data is
-//! proven wrong. Disarming it accepts that data, as it does in `raftd`.
+//! proven wrong, or has stopped its backups because no majority agrees. Disarming it accepts that
+//! data, as it does in `raftd`.
 
 use raft_api::EtcdError;
 use raft_api::etcdserverpb::alarm_request::AlarmAction;
@@ -20,10 +21,10 @@ impl Node {
         let own = AlarmMember { member_id: self.raft.id().get(), alarm: AlarmType::Corrupt.into() };
         let is_meant = [0, own.member_id].contains(&request.member_id)
             && [AlarmType::None.into(), own.alarm].contains(&request.alarm);
-        let alarm = (is_meant && self.raft.awaits_operator()).then_some(own);
-        let is_disputed = is_meant && self.raft.is_state_disputed();
+        let is_raised = self.raft.awaits_operator() || self.raft.is_state_disputed();
+        let alarm = (is_meant && is_raised).then_some(own);
         match AlarmAction::try_from(request.action) {
-            Ok(AlarmAction::Deactivate) if alarm.is_some() || is_disputed => {
+            Ok(AlarmAction::Deactivate) if alarm.is_some() => {
                 tracing::info!(target: "audit", "{caller} disarmed the CORRUPT alarm");
                 self.raft.resume_serving().await.map_err(|_| EtcdError::Stopped)?;
             }

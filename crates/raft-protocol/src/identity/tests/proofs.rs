@@ -173,7 +173,7 @@ fn a_wrong_state_is_stored_but_does_not_spread() {
 fn a_dispute_is_stored_until_it_is_settled_and_stops_nothing() {
     let mut state = lacking(group(3));
     let (peer, index) = (peer(2).node, Index::new(5));
-    let dispute = Some(crate::Dispute { peer, index, hash: Some(u64::MAX), build: 7 });
+    let dispute = Some(crate::Dispute { peer, index });
     state.set_dispute(dispute);
     let mut state = started(with_note_of(&mut state));
     assert_eq!(state.dispute(), dispute);

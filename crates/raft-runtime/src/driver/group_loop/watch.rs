@@ -51,7 +51,7 @@ impl Watch {
         newcomer: Option<Box<Newcomer>>,
         snapshots: Arc<SnapshotManager>,
     ) -> Self {
-        let disputed = |Dispute { peer, index, .. }| Difference { peer, index, is_disputed: true };
+        let disputed = |Dispute { peer, index }| Difference { peer, index, is_disputed: true };
         Self {
             needs_read_index: applier.unconfirmed().is_some(),
             unreadable: None,
@@ -108,12 +108,8 @@ impl GroupLoop {
         }
         let difference = finding.remaining(self.watch.difference);
         let dispute = difference.filter(|difference| difference.is_disputed);
-        let dispute = dispute.map(|Difference { peer, index, .. }| {
-            let all = self.shared.health.fingerprints.lock();
-            let hash = all.iter().find(|(at, _)| *at == index).map(|(_, hash)| *hash);
-            Dispute { peer, index, hash, build: self.running.build }
-        });
-        self.node.set_dispute(dispute);
+        self.node
+            .set_dispute(dispute.map(|Difference { peer, index, .. }| Dispute { peer, index }));
         if std::mem::replace(&mut self.watch.difference, difference) != difference || is_wrong {
             self.publish(true);
         }
