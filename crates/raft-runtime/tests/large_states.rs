@@ -187,7 +187,9 @@ async fn three_orders_of_a_small_state_are_disputed_early_and_without_a_clone() 
 #[tokio::test]
 async fn a_large_state_is_proven_wrong_although_its_snapshots_began_at_other_entries() {
     let nodes = start(LARGE, 2 << 20, [0, 0, 1]).await;
-    let command = "y".repeat(40 << 10);
+    // Larger commands would fill the log faster than the nodes write their snapshots, which then
+    // meet only by chance.
+    let command = "y".repeat(2 << 10);
     for node in &nodes {
         for _ in 0..7 {
             drop(nodes[0].propose(command.clone()).await);
