@@ -71,6 +71,13 @@ async fn shows(cluster: &Cluster, member: usize, path: &str, text: &str) {
     .await;
 }
 
+/// Returns how often a member has hashed its store since it started.
+async fn count_hashes(cluster: &Cluster, member: usize) -> u64 {
+    let metrics = http(cluster.ports().client(member), "GET", "/metrics").await.unwrap();
+    let name = "etcd_mvcc_hash_rev_duration_seconds_count ";
+    metrics.body.lines().find_map(|line| line.strip_prefix(name)).unwrap().parse().unwrap()
+}
+
 #[track_caller]
 fn is_refused<T>(result: Result<T, Status>) {
     let error = result.err();
@@ -135,7 +142,7 @@ async fn an_operator_can_log_in_at_a_stopped_member_and_disarm_its_alarm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_both_members_report_the_difference_and_keep_serving() {
+async fn without_a_majority_members_keep_serving_and_backups_stay_stopped_after_a_restart() {
     let backups = tempfile::tempdir().unwrap();
     let location = format!("--backup-url={}", backups.path().display());
     let flags = vec!["--corrupt-check-time=1s".to_owned(), location];
@@ -150,6 +157,36 @@ async fn without_a_majority_both_members_report_the_difference_and_keep_serving(
     for member in 0..2 {
         until_done(&cluster, member, "endpoint health").await;
     }
+
+    // A member stores the result of one round before it takes part in the next.
+    let before = count_hashes(&cluster, 0).await;
+    eventually("another round", async || {
+        if count_hashes(&cluster, 0).await > before { Ok(()) } else { Err("not yet") }
+    })
+    .await;
+    cluster.kill_all().await;
+    let restart = cluster.log(0).len();
+    // The other member stays down, so no comparison can find the difference again.
+    cluster.launch(0);
+    cluster.log(0).wait_for(restart, "have stopped because no majority").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_dispute_ends_when_no_other_member_is_left() {
+    let flags = vec!["--corrupt-check-time=1s".to_owned()];
+    let mut cluster = Cluster::start(Settings { members: 1, flags, ..Settings::default() }).await;
+    cluster.kill(0).await;
+    // This is what a member leaves behind if it stops right after its last peer was removed.
+    let marker = cluster.data_dir(0).join("DISPUTED");
+    fs::write(&marker, "").unwrap();
+    cluster.launch(0);
+    eventually(
+        "the dispute has ended",
+        async || {
+            if marker.exists() { Err("not yet") } else { Ok(()) }
+        },
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,10 +201,8 @@ async fn writes_and_compactions_during_the_comparisons_raise_no_alarm() {
                 .compact(pb::CompactionRequest { revision: revision - 1, physical: false })
                 .await?;
             client.write("k", "w").await?;
-            let metrics = http(cluster.ports().client(member), "GET", "/metrics").await.unwrap();
-            let name = "etcd_mvcc_hash_rev_duration_seconds_count ";
-            let count = metrics.body.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-            if count.len() > 1 { Ok(()) } else { Err(Status::not_found("not yet")) }
+            let count = count_hashes(&cluster, member).await;
+            if count >= 10 { Ok(()) } else { Err(Status::not_found("not yet")) }
         })
         .await;
     }
