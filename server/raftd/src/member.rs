@@ -92,7 +92,7 @@ pub struct LocalMember {
     /// Set while this member's data is known to differ from the majority's.
     pub(crate) corrupt: Marker,
     /// Set while another member's data differs, and no majority shows whose is right.
-    pub(crate) is_disputed: AtomicBool,
+    pub(crate) disputed: Marker,
     /// Whether this member's disk has recently been slow.
     pub(crate) disk_watch: health::slow_disk::DiskWatch,
     /// Whether this member may answer from its own store.

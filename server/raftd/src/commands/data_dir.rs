@@ -10,7 +10,7 @@ use raft_process::data_dir::{Layout, is_of_system, list, log_files};
 use crate::commands::guard::{GUARD, is_only_guard, keep_etcd_out};
 use crate::member::cluster::remembered::{self, NAME, TOKEN};
 use crate::member::marker::{
-    CAUGHT_UP, CORRUPT, FORCED, HOLDERS, JOINED, RESTORED_FROM, VALUE_FILES,
+    CAUGHT_UP, CORRUPT, DISPUTED, FORCED, HOLDERS, JOINED, RESTORED_FROM, VALUE_FILES,
 };
 use crate::shell::quote_path;
 
@@ -26,10 +26,12 @@ pub(crate) const LAYOUT: Layout = Layout {
         CAUGHT_UP,
         VALUE_FILES,
         CORRUPT,
+        DISPUTED,
         JOINED,
         HOLDERS,
         RESTORED_FROM,
     ],
+    // The choice of a survivor ends a dispute, so `DISPUTED` isn't copied.
     copied: &[CORRUPT, VALUE_FILES],
     of_member: &[NAME, TOKEN, FORCED],
     kept: &[GUARD, FIXTURES, LOG_OWNER],

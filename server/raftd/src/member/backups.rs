@@ -34,7 +34,7 @@ impl driver::BackupSource for LocalMember {
     }
 
     fn is_state_disputed(&self) -> bool {
-        self.is_disputed.load(std::sync::atomic::Ordering::Relaxed)
+        self.disputed.is_set()
     }
 
     fn runner(&self) -> Option<&Arc<Runner>> {

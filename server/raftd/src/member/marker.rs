@@ -13,6 +13,9 @@ pub(crate) const CAUGHT_UP: &str = "CAUGHT_UP";
 /// The data of the member differs from that of the others.
 pub(crate) const CORRUPT: &str = "CORRUPT";
 
+/// Another member's data differs, and no majority has shown whose is right.
+pub(crate) const DISPUTED: &str = "DISPUTED";
+
 /// The member has learned that its cluster exists, so its flags no longer decide its ids. The
 /// file may list addresses of that cluster.
 pub(crate) const JOINED: &str = "JOINED";
@@ -80,5 +83,7 @@ impl Marker {
 
 /// Removes the markers that an earlier log has left in a directory, before a new log begins there.
 pub(crate) fn remove_all(directory: &Path) -> io::Result<()> {
-    [CAUGHT_UP, CORRUPT, VALUE_FILES].into_iter().try_for_each(|name| write(directory, name, false))
+    [CAUGHT_UP, CORRUPT, DISPUTED, VALUE_FILES]
+        .into_iter()
+        .try_for_each(|name| write(directory, name, false))
 }

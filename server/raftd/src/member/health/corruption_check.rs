@@ -8,6 +8,9 @@
 //! * A member that has compacted in the meantime has another [`Point`], and counts for neither
 //!   side. The same goes for a member that is down or runs a release without these rounds.
 //! * The hash covers the IDs of large values instead of their bytes, so it reads no value file.
+//! * A dispute is stored in a marker, because the other side may be down after a restart. It ends
+//!   when a round has a majority. A snapshot from the leader doesn't end it, because the leader's
+//!   data may be disputed too.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -103,12 +106,14 @@ async fn take_part(member: &LocalMember, latest: &Mutex<Option<Hashed>>) -> Infa
         let Some(leader) = member.raft.leader() else { continue };
         let mut all = ask(member, &peers).await;
         let own_round = latest.lock().map(|hashed| hashed.point.round);
+        // A member that is left alone is its own majority, but it takes a round to find that out.
+        let needs_rounds = !peers.is_empty() || member.disputed.is_set();
         let began = Instant::now();
         let hashed = match all.get(&leader) {
             Some(Hashed { point, .. }) if Some(point.round) != own_round => {
                 follow_round(member, *point).await
             }
-            None if leader == me && began >= next_round_at && !peers.is_empty() => {
+            None if leader == me && began >= next_round_at && needs_rounds => {
                 start_round(member).await
             }
             Some(_) | None => None,
@@ -124,15 +129,17 @@ async fn take_part(member: &LocalMember, latest: &Mutex<Option<Hashed>>) -> Infa
             all.into_iter().map(|(node, it)| (node, vec![(it.point, it.hash)])).collect();
         let comparison = Comparison::of(me, &membership, &by_member);
         report_differences(member, &comparison, is_complete);
-        if comparison.verdict != Verdict::Undecided {
-            member.is_disputed.store(comparison.verdict == Verdict::Disputed, Ordering::Relaxed);
-        }
         // If an operator accepts this member's data, only a later round stops it again.
         if comparison.verdict == Verdict::Wrong && stopped_in != round {
             stopped_in = round;
             // `raftd recover` starts a new log, and only this marker tells it about the state.
             member.corrupt.set(true).await;
             member.raft.report_wrong_state();
+        }
+        // This comes last, so that a crash can't leave wrong data with neither marker.
+        let is_disputed = comparison.verdict == Verdict::Disputed;
+        if comparison.verdict != Verdict::Undecided && is_disputed != member.disputed.is_set() {
+            member.disputed.set(is_disputed).await;
         }
     }
 }
