@@ -260,8 +260,27 @@ async fn backups_stop_when_no_majority_has_the_same_state() {
     while group.write(1).await < 1024 {}
     let is_disputed = || group.nodes.values().all(|(node, _)| node.raft().is_state_disputed());
     eventually("every member reports the dispute", is_disputed).await;
+    #[cfg(feature = "admin")]
+    assert_has_corrupt_alarm(group.any().raft()).await;
     let last = group.write(2).await;
     // A node that may take backups would store all writes before it stops.
     group.stop().await;
     assert!(site.only_series().restorable().unwrap().end().unwrap().index < last);
+}
+
+/// Checks what `raftctl alarm list` would get from a node that still serves.
+#[cfg(feature = "admin")]
+async fn assert_has_corrupt_alarm(raft: &raft_runtime::Raft) {
+    use raft_api::etcdserverpb::maintenance_client::MaintenanceClient;
+    use raft_api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+    use raft_service::admin::Admin;
+    use raft_service::console::Console;
+
+    assert!(!raft.is_proven_wrong(), "only the dispute may raise the alarm");
+    let port = Admin::plaintext("127.0.0.1:0").start(Console::new(raft)).unwrap();
+    let url = format!("http://{}", port.address());
+    let mut client = MaintenanceClient::connect(url).await.unwrap();
+    let listed = client.alarm(AlarmRequest::default()).await.unwrap().into_inner();
+    let expected = AlarmMember { member_id: raft.id().get(), alarm: AlarmType::Corrupt.into() };
+    assert_eq!(listed.alarms, [expected]);
 }
