@@ -1,5 +1,5 @@
 //! Decides where a replica takes fingerprints of its state, which of them it keeps, and what
-//! follows from comparing them with those of the other members.
+//! follows from comparing them with the other members' fingerprints.
 //!
 //! Fingerprints can be compared only if they're of the same entry. But nodes have different
 //! settings and speeds, and they don't negotiate. Instead, they all prefer *round* indexes, where
@@ -7,7 +7,7 @@
 //! less, for whatever reason, gives up its least round indexes first.
 //!
 //! Suppose that node 1 takes a fingerprint every 1,024 entries, and node 2 can afford one only
-//! every 65,536. Each index of node 2 is then also one of node 1. When node 1 forgets old
+//! every 65,536. Node 1 then has every index that node 2 has. When node 1 forgets old
 //! fingerprints, it keeps the round ones, so it still has entry 65,536 when node 2 asks for it.
 
 use std::collections::BTreeMap;
@@ -99,7 +99,7 @@ pub const fn roundness(index: Index) -> u64 {
 }
 
 /// Adds a fingerprint to a replica's list, which is ordered by index. An old fingerprint stays only
-/// while it's rounder than all later ones, or if it's that of the replica's backup.
+/// while it's rounder than all later ones, or if it belongs to the replica's backup.
 pub fn keep_fingerprint(all: &mut Vec<(Index, u64)>, index: Index, fingerprint: u64) {
     all.retain(|(other, _)| *other != index);
     let place = all.partition_point(|(other, _)| *other <= index);
@@ -141,7 +141,7 @@ impl Finding {
     /// The finding that the state is wrong.
     pub const WRONG: Self = Self { verdict: Verdict::Wrong, agreed_at: None, difference: None };
 
-    /// Compares the fingerprints of `me` with those of the other members.
+    /// Compares this replica's fingerprints with the other members' fingerprints.
     pub fn of(
         me: NodeId,
         membership: &Membership,
@@ -260,8 +260,8 @@ mod tests {
         }
     }
 
-    /// Returns what node 1 of three finds. The hashes are those of entries 10 and 20, with 0 for
-    /// one that a node lacks.
+    /// Returns what node 1 of three finds. The hashes are for entries 10 and 20, and 0 means that
+    /// a node lacks the hash.
     fn finding(hashes: [[u64; 2]; 3]) -> Finding {
         let list = |hashes: [u64; 2]| {
             let all = [Index::new(10), Index::new(20)].into_iter().zip(hashes);
