@@ -124,7 +124,7 @@ fn summarize(report: &Report, log: &LogFacts, ids: IdFormat) -> String {
         log.term
     );
     let notes = [
-        log.torn.as_ref().map(|torn| format!(", {torn} is incomplete and was never acknowledged")),
+        log.torn.as_ref().map(|torn| format!(", {torn} is incomplete")),
         log.unsynced.as_ref().map(|mode| {
             format!(
                 ", not shut down cleanly in sync mode {mode}, so the last acknowledged entries may \

@@ -37,7 +37,7 @@ pub(crate) enum WalCommand {
 #[command(after_help = "\
 Exit codes:
   0  The log is intact.
-  1  The last write is incomplete. It was never acknowledged.
+  1  The last write is incomplete, which is normal after a crash.
   2  Acknowledged data is corrupted.
   3  The directory is unreadable, has an unsupported version, or isn't a data directory.")]
 pub(crate) struct VerifyArgs {
@@ -97,8 +97,8 @@ fn missing(damage: &Corruption, found: &Inspection) -> String {
 fn torn(found: &Inspection) -> Option<String> {
     let torn = found.report.torn.as_ref()?;
     Some(format!(
-        "{}: batch {} at byte {} is incomplete; it was never acknowledged and will be discarded \
-         when the member next starts",
+        "{}: batch {} at byte {} is incomplete, which is normal after a crash, and will be \
+         discarded when the member next starts",
         torn.path.display(),
         torn.lsn,
         torn.offset
