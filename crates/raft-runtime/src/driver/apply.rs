@@ -348,7 +348,7 @@ impl Worker {
                 self.manager.note_work(SnapshotWork::Install, (self.group.id, id), time.clone());
                 let last_included = applied.last();
                 self.shared.event_log.record(Event::SnapshotInstalled { last_included });
-                self.comparisons.forget_state();
+                self.comparisons.forget_state(&self.pool);
                 self.comparisons.share_snapshot(&mut self.applier, &self.pool);
                 self.publish(&applied);
                 self.answer(answers);

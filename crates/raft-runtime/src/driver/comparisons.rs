@@ -62,6 +62,8 @@ struct State {
 #[derive(Default)]
 struct Backlog {
     is_hashing: bool,
+    /// Whether the state that is being hashed has been replaced.
+    is_outdated: bool,
     /// The roundest of the points that have come up meanwhile. The others are dropped.
     waiting: Option<Job>,
 }
@@ -90,8 +92,14 @@ impl Comparisons {
         self.schedule.start_at(applier.last_included(), dispute.map(|dispute| dispute.index));
     }
 
-    /// Forgets the fingerprints of a state that the leader's snapshot has replaced.
-    pub(crate) fn forget_state(&self) {
+    /// Forgets the fingerprints of a state that the leader's snapshot has replaced, including the
+    /// ones that aren't finished.
+    pub(crate) fn forget_state(&self, pool: &Pool) {
+        let mut backlog = self.state.backlog.lock();
+        backlog.is_outdated = true;
+        let waiting = backlog.waiting.take();
+        drop(backlog);
+        pool.run(move || drop(waiting));
         if let Some(running) = self.state.running.upgrade() {
             running.shared.health.fingerprints.lock().retain(|(index, _)| *index == FIRST.index);
         }
@@ -171,6 +179,7 @@ impl State {
     fn next_job(&self) -> Option<Job> {
         let mut backlog = self.backlog.lock();
         backlog.is_hashing = backlog.waiting.is_some();
+        backlog.is_outdated = false;
         backlog.waiting.take()
     }
 
@@ -188,8 +197,10 @@ impl State {
             };
             self.doublings.store(doublings, Ordering::Relaxed);
         }
-        let Some(fingerprint) = fingerprint else { return };
+        let backlog = self.backlog.lock();
+        let Some(fingerprint) = fingerprint.filter(|_| !backlog.is_outdated) else { return };
         keep_fingerprint(&mut running.shared.health.fingerprints.lock(), index, fingerprint);
+        drop(backlog);
         // The peers may be slower than this node.
         self.start_asking(running.timeouts.retry_interval + 2 * took);
     }
@@ -249,4 +260,48 @@ async fn compare(own: &Arc<Running>) -> Finding {
     ours.retain(|(index, _)| *index != FIRST.index);
     hashes.insert(own.id, ours);
     Finding::of(own.id, &status.membership, &hashes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use tokio::runtime::Handle;
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::{InMemoryStateMachine, Loopback, MemoryStorage, Raft, RaftConfig};
+
+    fn job(index: u64, hash: impl FnOnce() -> Option<u64> + Send + 'static) -> Job {
+        Job { index: Index::new(index), frozen: Box::new(hash), interval: Some(Duration::MAX) }
+    }
+
+    /// The other members would convict the repaired replica with such a fingerprint.
+    #[tokio::test]
+    async fn a_hash_of_a_state_that_a_snapshot_has_replaced_meanwhile_is_not_kept() {
+        let builder = Raft::builder(RaftConfig::new(1, vec![])).storage(MemoryStorage::new());
+        let builder = builder.transport(Loopback::network().join());
+        let raft = builder.state_machine(InMemoryStateMachine::default()).start().unwrap();
+        let pool = Pool::new(Handle::current()).unwrap();
+        let mut comparisons = Comparisons::new(&raft.node, 0);
+
+        let ((start, started), (finish, finished)) = (oneshot::channel(), mpsc::channel());
+        let slow = move || {
+            start.send(()).unwrap();
+            finished.recv().ok()
+        };
+        comparisons.submit(&pool, job(1024, slow));
+        started.await.unwrap();
+        comparisons.submit(&pool, job(4096, || Some(2)));
+        comparisons.forget_state(&pool);
+        comparisons.submit(&pool, job(6144, || Some(3)));
+        finish.send(1).unwrap();
+
+        let kept = || raft.node.shared.health.fingerprints.lock().clone();
+        while kept().iter().all(|(index, _)| index.get() < 4096) {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(kept(), [(Index::new(6144), 3)]);
+        raft.shutdown().await;
+    }
 }
