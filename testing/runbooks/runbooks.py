@@ -264,6 +264,9 @@ def restore(site: Site) -> None:
     """Restores a revision first, because a restored cluster skips far past the page's example."""
     found(site)
     site.follow("backup.md#set-up-continuous-backups")
+    # The page's last step has no command: it waits for the first full backup.
+    has_full_backup = "raftctl backup list /mnt/backups/*/* | grep 'full backups: [1-9]'"
+    eventually(lambda: site.run("n1", has_full_backup))
     site.verify_service(THREE)
     # The page goes back to the revision 100.
     site.run("n1", """until raftctl put filler x -w json | grep '"revision":100,'; do :; done""")
