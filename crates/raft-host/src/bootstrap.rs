@@ -111,10 +111,10 @@ pub fn bootstrap_group(
     machine: &dyn StateMachine,
 ) -> Result<(SnapshotMeta, Persist), BootstrapError> {
     let state = machine.snapshot().map_err(BootstrapError::StateMachine)?;
-    let hash = Arc::new(Mutex::new(StateHash::new(machine)));
-    let mut source = framed_alone(Box::new(Hashed { state, hash: Arc::clone(&hash) }));
+    let counts = Arc::new(Mutex::new(ByteCounts([0; 256])));
+    let mut source = framed_alone(Box::new(Counted { state, counts: Arc::clone(&counts) }));
     let membership = || {
-        let history = hash.lock().unwrap_or_else(PoisonError::into_inner).lineage();
+        let history = counts.lock().unwrap_or_else(PoisonError::into_inner).checksum();
         membership.clone().restored_from(history, FIRST)
     };
     let snapshot = read_ahead(&mut source, |source| {
@@ -176,41 +176,6 @@ pub fn begin_history(
     Ok([Base::Installed(snapshot), Base::Created(note)].map(write))
 }
 
-/// Derives the ID of a log lineage from the snapshot of its first state.
-enum StateHash {
-    Ordered { digest: Box<Digest>, len: u64 },
-    Unordered(Box<ByteCounts>),
-}
-
-impl StateHash {
-    fn new(machine: &dyn StateMachine) -> Self {
-        if machine.has_deterministic_snapshots() {
-            Self::Ordered { digest: Box::new(Digest::new(CrcAlgorithm::Crc64Nvme)), len: 0 }
-        } else {
-            Self::Unordered(Box::new(ByteCounts([0; 256])))
-        }
-    }
-
-    fn add(&mut self, bytes: &[u8]) {
-        match self {
-            Self::Ordered { digest, len } => {
-                Digest::update(digest, bytes);
-                *len += bytes.len() as u64;
-            }
-            Self::Unordered(counts) => counts.add(bytes),
-        }
-    }
-
-    fn lineage(&self) -> HistoryId {
-        match self {
-            Self::Ordered { digest, len } => {
-                HistoryId::new(u128::from(Digest::finalize(digest)) << 64 | u128::from(*len))
-            }
-            Self::Unordered(counts) => counts.checksum(),
-        }
-    }
-}
-
 /// How often each byte occurs in the snapshot of a state. The order of the bytes does not count,
 /// because equal hash maps write their entries in different orders.
 struct ByteCounts([u64; 256]);
@@ -243,17 +208,17 @@ impl ByteCounts {
     }
 }
 
-/// Hashes the bytes of a state while it is written, so that it is encoded only once.
-struct Hashed {
+/// Counts the bytes of a state while it is written, so that it is encoded only once.
+struct Counted {
     state: Box<dyn SnapshotSource>,
-    hash: Arc<Mutex<StateHash>>,
+    counts: Arc<Mutex<ByteCounts>>,
 }
 
-impl SnapshotSource for Hashed {
+impl SnapshotSource for Counted {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
         let chunk = self.state.next_chunk()?;
-        let mut hash = self.hash.lock().unwrap_or_else(PoisonError::into_inner);
-        hash.add(chunk.as_deref().unwrap_or_default());
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.add(chunk.as_deref().unwrap_or_default());
         Ok(chunk)
     }
 }

@@ -134,15 +134,6 @@ pub trait StateMachine: Send + 'static {
     /// Return a [`FatalError`] if the state is unreadable.
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, FatalError>;
 
-    /// Returns whether nodes that load the same backup write exactly the same snapshot bytes. The
-    /// default is `false`, because equal hash maps write their entries in different orders.
-    ///
-    /// If you return `true`, nodes that were restored from different backups reject each other even
-    /// if those backups have the same bytes in another order. Return the same value on every node.
-    fn has_deterministic_snapshots(&self) -> bool {
-        false
-    }
-
     /// Replaces the entire state with the contents of a snapshot.
     ///
     /// # Errors

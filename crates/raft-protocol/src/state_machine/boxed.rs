@@ -53,10 +53,6 @@ impl StateMachine for Box<dyn StateMachine> {
         (**self).snapshot()
     }
 
-    fn has_deterministic_snapshots(&self) -> bool {
-        (**self).has_deterministic_snapshots()
-    }
-
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         (**self).restore(snapshot)
     }

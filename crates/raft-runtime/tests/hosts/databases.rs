@@ -264,36 +264,14 @@ async fn a_database_with_writes_that_the_group_has_lost_is_copied_before_a_snaps
     node.raft().shutdown().await;
 }
 
-/// Nodes reject each other unless their logs have the same lineage. `Sum` has no fingerprint.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_with_the_same_bytes_in_another_order_start_different_lineages() {
-    let [first, same, other] = [(1, 12), (2, 12), (3, 21)].map(|(id, sum)| {
-        let directory = tempfile::tempdir().unwrap();
-        let mut storage = FileStorage::open(directory.path()).unwrap();
-        let config = RaftConfig::new(id, (1..=3).filter(|peer| *peer != id).collect::<Vec<u64>>());
-        let snapshot = raft_runtime::bootstrap(&mut storage, &config, &backup_of(sum)).unwrap();
-        snapshot.membership.history().unwrap().id()
-    });
-    assert_eq!(first, same);
-    assert_ne!(first, other);
-}
-
-fn backup_of(sum: u64) -> DatabaseStateMachine<Sum> {
-    let image = Image { sum, ..Image::default() };
-    DatabaseStateMachine::new(Sum::opener(Arc::new(Mutex::new(Some(image)))))
-}
-
-#[cfg(feature = "internal")]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_bootstrap_replaces_a_database_whose_backup_had_the_same_lineage() {
-    use raft_runtime::cluster::HistoryId;
-    use raft_runtime::internal::bootstrap_with_lineage;
-
+async fn a_second_bootstrap_replaces_a_database_whose_backup_had_the_same_bytes() {
     let (file, config) = (File::default(), RaftConfig::new(1, vec![2, 3]));
     for sum in [12, 21] {
         let directory = tempfile::tempdir().unwrap();
         let mut storage = FileStorage::open(directory.path()).unwrap();
-        bootstrap_with_lineage(&mut storage, &config, &backup_of(sum), HistoryId::new(1)).unwrap();
+        let backup = Sum::opener(Arc::new(Mutex::new(Some(Image { sum, ..Image::default() }))));
+        raft_runtime::bootstrap(&mut storage, &config, &DatabaseStateMachine::new(backup)).unwrap();
         let builder = raft_runtime::Raft::builder(config.clone()).storage(storage);
         let builder = builder.transport(Loopback::network().join());
         let node = builder.replicate_database(Sum::opener(Arc::clone(&file))).unwrap();
@@ -302,19 +280,16 @@ async fn a_second_bootstrap_replaces_a_database_whose_backup_had_the_same_lineag
     }
 }
 
-#[cfg(feature = "internal")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_replaces_a_database_of_a_backup_with_the_same_lineage_beside_an_empty_log() {
-    use raft_runtime::cluster::HistoryId;
-    use raft_runtime::internal::bootstrap_with_lineage;
-
+async fn the_leader_replaces_a_database_of_a_backup_with_the_same_bytes_beside_an_empty_log() {
     let (network, directory) = (Loopback::network(), tempfile::tempdir().unwrap());
     let (files, alone) = (<[File; 2]>::default(), |id| RaftConfig::new(id, vec![]));
     let start = |name: &str, config: RaftConfig, backup: Option<u64>, file: &File| {
         let mut storage = FileStorage::open(directory.path().join(name)).unwrap();
         if let Some(sum) = backup {
-            let lineage = HistoryId::new(1);
-            bootstrap_with_lineage(&mut storage, &config, &backup_of(sum), lineage).unwrap();
+            let open = Sum::opener(Arc::new(Mutex::new(Some(Image { sum, ..Image::default() }))));
+            raft_runtime::bootstrap(&mut storage, &config, &DatabaseStateMachine::new(open))
+                .unwrap();
         }
         let builder = raft_runtime::Raft::builder(config).storage(storage);
         builder.transport(network.join()).replicate_database(Sum::opener(Arc::clone(file))).unwrap()

@@ -203,10 +203,6 @@ impl<D: Database> StateMachine for DatabaseStateMachine<D> {
         Ok(Box::new(Export::<D>::of_view(view, self.0.clock.stamps(), user)))
     }
 
-    fn has_deterministic_snapshots(&self) -> bool {
-        true
-    }
-
     fn restore(&mut self, snapshot: &mut dyn SnapshotSource) -> Result<(), SnapshotError> {
         let mut import = Import::new(snapshot);
         let imported = self.0.with(|it| it.import(&mut import));
