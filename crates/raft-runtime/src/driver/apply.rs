@@ -340,6 +340,7 @@ impl Worker {
                 let fault =
                     |error: SnapshotError| FatalError::new(format!("snapshot {id}: {error}"));
                 let mut source = source.map_err(fault)?;
+                self.comparisons.forget_state(&self.pool);
                 let began = self.clock.now();
                 let (applied, answers) = raft_storage::read_ahead(&mut *source, |source| {
                     self.applier.restore(restore, source)
@@ -348,7 +349,6 @@ impl Worker {
                 self.manager.note_work(SnapshotWork::Install, (self.group.id, id), time.clone());
                 let last_included = applied.last();
                 self.shared.event_log.record(Event::SnapshotInstalled { last_included });
-                self.comparisons.forget_state(&self.pool);
                 self.comparisons.share_snapshot(&mut self.applier, &self.pool);
                 self.publish(&applied);
                 self.answer(answers);

@@ -92,7 +92,7 @@ impl Comparisons {
         self.schedule.start_at(applier.last_included(), dispute.map(|dispute| dispute.index));
     }
 
-    /// Forgets the fingerprints of a state that the leader's snapshot has replaced, including the
+    /// Forgets the fingerprints of a state that the leader's snapshot replaces, including the
     /// ones that aren't finished.
     pub(crate) fn forget_state(&self, pool: &Pool) {
         let mut backlog = self.state.backlog.lock();
