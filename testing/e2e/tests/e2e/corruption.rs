@@ -169,6 +169,7 @@ async fn without_a_majority_members_keep_serving_and_backups_stay_stopped_after_
     // The other member stays down, so no comparison can find the difference again.
     cluster.launch(0);
     cluster.log(0).wait_for(restart, "have stopped because no majority").await;
+    shows(&cluster, 0, "/metrics", "raftd_peers_with_different_data 1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -147,8 +147,9 @@ impl Runner {
             report.failure.map(|error| format!("backups to {location} are failing: {error}"));
         if member.is_state_disputed() {
             report.failure = Some(format!(
-                "backups to {location} have stopped because no majority has the same state; fix \
-                 the cause, and restore one member's backup from raftctl snapshot save"
+                "backups to {location} have stopped because no majority has the same state; start \
+                 any members that are down, or else fix the cause and restore one member's backup \
+                 from raftctl snapshot save"
             ));
         }
         report

@@ -91,6 +91,7 @@ pub(crate) async fn compare_data(member: Arc<LocalMember>) {
 async fn take_part(member: &LocalMember, latest: &Mutex<Option<Hashed>>) -> Infallible {
     let (me, interval) = (member.raft.id(), member.config.comparison_interval);
     let (mut next_round_at, mut stopped_in) = (Instant::now(), None);
+    member.metrics.differing_peers.set_count(member.disputed.is_set().into());
     // After a recovery, only the marker is left, and the node has to be told again.
     while member.corrupt.is_set() && !member.raft.is_proven_wrong() {
         if member.catch_up.once.is_set() {
@@ -173,7 +174,7 @@ async fn hash_for(member: &LocalMember, round: u64, revision: i64) -> Option<Has
 }
 
 /// A difference is reported until a round is complete, which means that all members that respond
-/// have taken part in it.
+/// have taken part in it. A dispute is reported until it's settled, even if the other side is down.
 fn report_differences(member: &LocalMember, comparison: &Comparison, is_complete: bool) {
     let Comparison { verdict, differing, .. } = comparison;
     let gauge = &member.metrics.differing_peers;
@@ -186,7 +187,7 @@ fn report_differences(member: &LocalMember, comparison: &Comparison, is_complete
         );
     }
     if !differing.is_empty() || is_complete {
-        gauge.set_count(differing.len() as u64);
+        gauge.set_count((differing.len() as u64).max(member.disputed.is_set().into()));
     }
 }
 
