@@ -32,8 +32,8 @@ pub(crate) struct All {
     /// Continues a run that was interrupted, with the results that it has left.
     #[arg(long)]
     resume: bool,
-    /// Measures only the tables of these commands, such as "typed,library --quick".
-    #[arg(long, value_delimiter = ',')]
+    /// Measures only the tables of this command, such as "library --quick". Can be repeated.
+    #[arg(long)]
     only: Vec<String>,
 }
 
