@@ -42,9 +42,12 @@ pub(crate) struct Server {
     /// Numbers of clients.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 256, 1000])]
     clients: Vec<usize>,
-    /// One kind of call only.
+    /// Measures only these kinds of calls.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<Request>,
+    /// Skips the rows in which many clients share nine connections.
     #[arg(long)]
-    only: Option<Request>,
+    without_shared: bool,
     /// Calls per second of the open loop, instead of half of what the slower one can answer.
     #[arg(long)]
     rate: Option<u32>,
@@ -81,9 +84,9 @@ impl Server {
         stage.compare_memory(&format!("memory after {} puts", stage.scale.puts));
         let requests = [Request::Put, Request::Get, Request::Stale];
         // `--quick` has five minutes, so it skips stale reads, which have no target for the rate.
-        let is_selected = |request: &Request| match self.only {
-            Some(only) => only == *request,
-            None => !self.quick || *request != Request::Stale,
+        let is_selected = |request: &Request| match &self.only[..] {
+            [] => !self.quick || *request != Request::Stale,
+            only => only.contains(request),
         };
         for request in requests.into_iter().filter(is_selected) {
             let mut slower = 0.0;
@@ -92,6 +95,9 @@ impl Server {
             }
             let figures = [P50, at_most(P99, 0.25), at_most(CPU, 0.4)];
             stage.open_loop(request, self.rate.unwrap_or_else(|| half(slower)), &figures)?;
+            if self.without_shared {
+                continue;
+            }
             // With at most `SHARED` clients, each already had its own connection above.
             for clients in self.clients.iter().filter(|clients| **clients > SHARED) {
                 stage.closed(request, *clients, SHARED)?;
