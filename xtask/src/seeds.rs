@@ -28,7 +28,7 @@ const REGIONAL: &str = "100";
 const CANARY: &str = "R9";
 
 /// Known bugs that the exhaustive search has to find.
-const EXPLORED: &str = "E4b,E7,R1,R9,C2,I1a,I2a,I2c,I3b";
+const EXPLORED: &str = "E4b,E7,R1,R9,C2,C7b,I1a,I2a,I2c,I3b";
 
 /// Runs the named part, or `bugs` and `fixed`. All steps run even after a failure. They share one
 /// build, that with the known bugs, which are off unless a step turns one on.

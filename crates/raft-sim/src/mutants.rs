@@ -166,7 +166,10 @@ pub(crate) const REGISTRY: &[Mutant] = &[
     mutant("C5", "LIN", "A leader confirms a read with one voter fewer than a majority."),
     mutant("C6a", "LIN", "A leader's lease lasts four times as long as is safe."),
     mutant("C7a", "LIN", "A leader uses its applied index, not its commit index, for reads."),
-    mutant("C7b", "SMS", "A follower uses a read index as its own commit index."),
+    mutant("C7b", "SMS", "A follower uses a read index as its own commit index.").unseen(
+        "the read index must arrive before the append that truncates the follower's log; \
+         `raft-sim explore` finds this bug",
+    ),
     mutant("C8a", "LIVE", "A leader that steps down drops pending reads without an error."),
     mutant("C9a", "LIN", "A node serves a read before it has applied up to the read index."),
     mutant(

@@ -151,7 +151,7 @@ impl Scope {
             scope("replication", &led, "commands=2"),
             scope("network", &led, "commands=1 duplicates=1 overtakings=1 losses=1"),
             scope("reads", &led, "reads=2 heartbeats=1"),
-            scope("two-leaders", &deposed, "heartbeats=1 reads=1"),
+            scope("two-leaders", &deposed, "heartbeats=1 reads=1 losses=1"),
             scope("membership", &learner, "changes=1 crashes=1"),
             scope("wipes", &lagging, "wipes=2 timeouts=1"),
             scope("return", &returned, "heartbeats=1 timeouts=1"),
