@@ -32,6 +32,7 @@ use crate::statistics::median;
 ///
 /// Builds `raftd` and etcd if need be. Takes about half an hour.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub(crate) struct Server {
     /// Prints JSON to standard output instead of a table, of the same form as that of `wal`.
     #[arg(long)]
