@@ -180,6 +180,11 @@ impl Oracle {
         self.canonical.len()
     }
 
+    /// The last committed entry.
+    pub(crate) fn last_committed(&self) -> EntryId {
+        self.canonical.last().map_or(EntryId::ZERO, |entry| entry.id)
+    }
+
     /// The term of each committed entry.
     pub(crate) fn canonical_terms(&self) -> &[Term] {
         &self.terms

@@ -636,6 +636,9 @@ impl Simulation {
         }
         let is_report =
             matches!(&message.body, Body::FetchEntryResponse(it) if it.id.index.get() == 0);
+        if is_report {
+            self.group.election_rules.note_report(node, self.group.oracle.last_committed());
+        }
         let is_heard =
             unscreened(raft) == screened_before && !is_report && !self.group.oracle.is_forked;
         let is_durable = self.group.oracle.knows_hard_state(node, raft.state());

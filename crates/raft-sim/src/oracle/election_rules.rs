@@ -50,6 +50,8 @@ struct NodeElections {
     is_active: bool,
     /// A pre-candidate of an earlier term that the node has to answer at once.
     owes: Option<(NodeId, Epoch)>,
+    /// The last entry that the group had committed when a report last reached the node.
+    reported: EntryId,
     /// Whether the node's disk lost entries, so that a leader may lower its match index.
     has_forgotten: bool,
 }
@@ -154,6 +156,11 @@ impl ElectionRules {
         self.nodes[machine_of(node)].has_forgotten |= has_forgotten;
     }
 
+    /// Notes that a report reaches the node, which may name any entry up to `committed`.
+    pub(crate) fn note_report(&mut self, node: NodeId, committed: EntryId) {
+        self.nodes[machine_of(node)].reported = committed;
+    }
+
     /// Notes that a connection of the node broke.
     pub(crate) fn alarm(&mut self, node: NodeId, now: Time) {
         self.nodes[machine_of(node)].alarmed = Some(now);
@@ -206,7 +213,7 @@ impl ElectionRules {
             );
             return Err(Failure::on_node("stickiness (thesis §4.2.3)", node, text));
         }
-        Self::check_vote_rule(message, before, state)?;
+        self.check_vote_rule(message, before, state)?;
         self.note(message, before, state, now);
         if matches!(message.body, Body::PreVote(_)) && message.term < before.term && is_durable {
             self.nodes[machine_of(node)].owes = Some((message.from.node, message.epoch));
@@ -219,7 +226,7 @@ impl ElectionRules {
 
     /// Checks that a node that follows a candidate into its term votes for it if and only if the
     /// candidate's log is at least as up-to-date (§5.4.1).
-    fn check_vote_rule(message: &Message, before: Before, state: &RaftState) -> Check {
+    fn check_vote_rule(&self, message: &Message, before: Before, state: &RaftState) -> Check {
         let Body::RequestVote(ask) = &message.body else { return Ok(()) };
         let (node, from, term) = (message.to, message.from.node, message.term);
         if term <= before.term || state.current_term() != term {
@@ -229,8 +236,7 @@ impl ElectionRules {
         let to_reach = entry_to_reach(node, state);
         // A blank node that waits to be added knows no group, so it gives no vote.
         let is_blank = state.membership().is_empty() && last == EntryId::ZERO;
-        // A replica that may have forgotten promises refuses more than §5.4.1 asks.
-        let may_refuse = is_blank || !state.has_voice();
+        let may_refuse = is_blank || self.may_refuse(node, ask.last, state);
         if votes == (ask.last >= to_reach && !is_blank) || !votes && may_refuse {
             return Ok(());
         }
@@ -243,7 +249,18 @@ impl ElectionRules {
         Err(Failure::on_node("vote rule (§5.4.1)", node, text))
     }
 
+    /// Whether a node may refuse a log that reaches [`entry_to_reach`]. A replica that may have
+    /// forgotten promises refuses any log. A learner also asks for its entries up to its floor, and
+    /// for those that a peer has reported as committed.
+    fn may_refuse(&self, node: NodeId, candidate: EntryId, state: &RaftState) -> bool {
+        let guarded = state.floor().max(self.nodes[machine_of(node)].reported);
+        !state.has_voice() || candidate < guarded.min(state.log().last())
+    }
+
     fn note(&mut self, message: &Message, before: Before, state: &RaftState, now: Time) {
+        let is_good = matches!(&message.body, Body::RequestVote(ask)
+            if ask.last >= entry_to_reach(message.to, state)
+                && !self.may_refuse(message.to, ask.last, state));
         let record = &mut self.nodes[machine_of(message.to)];
         let (from, term) = (message.from.node, message.term);
         let is_present = term == state.current_term();
@@ -259,11 +276,10 @@ impl ElectionRules {
                 record.session = session;
                 (record.heard, record.calmed) = (Some(now), Some(now));
             }
-        } else if is_present && let Body::RequestVote(ask) = &message.body {
+        } else if is_present && matches!(message.body, Body::RequestVote(_)) {
             // A vote that still waits for the disk does not answer a copy that the node refuses.
             let is_copy = record.asked.is_some_and(|(asked, by, _)| (asked, by) == (term, from));
-            let is_good = || ask.last >= entry_to_reach(message.to, state);
-            if !is_copy || is_good() && state.has_voice() && !before.hears {
+            if !is_copy || is_good && !before.hears {
                 record.asked = Some((term, from, now));
             }
         } else if let Body::PreVoteResponse(vote) = &message.body
