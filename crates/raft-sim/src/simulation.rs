@@ -636,8 +636,10 @@ impl Simulation {
         }
         let is_report =
             matches!(&message.body, Body::FetchEntryResponse(it) if it.id.index.get() == 0);
+        let committed = self.group.oracle.last_committed();
+        self.group.election_rules.note_floor(node, raft.state(), committed);
         if is_report {
-            self.group.election_rules.note_report(node, self.group.oracle.last_committed());
+            self.group.election_rules.note_report(node, committed);
         }
         let is_heard =
             unscreened(raft) == screened_before && !is_report && !self.group.oracle.is_forked;

@@ -52,6 +52,8 @@ struct NodeElections {
     owes: Option<(NodeId, Epoch)>,
     /// The last entry that the group had committed when a report last reached the node.
     reported: EntryId,
+    /// The node's floor, as far as it had a reason to raise it.
+    floor: EntryId,
     /// Whether the node's disk lost entries, so that a leader may lower its match index.
     has_forgotten: bool,
 }
@@ -89,9 +91,9 @@ impl ElectionRules {
     pub(crate) fn forget(&mut self, node: NodeId, now: Time) {
         // `won` is kept, because a write of a stopped replica can still release its request for
         // votes.
-        let NodeElections { has_forgotten, won, .. } = self.nodes[machine_of(node)];
+        let NodeElections { has_forgotten, won, floor, .. } = self.nodes[machine_of(node)];
         self.nodes[machine_of(node)] =
-            NodeElections { began: now, has_forgotten, won, ..NodeElections::default() };
+            NodeElections { began: now, has_forgotten, won, floor, ..NodeElections::default() };
     }
 
     /// Notes the start of a node with leases. It may have promised one to a leader that it has
@@ -159,6 +161,16 @@ impl ElectionRules {
     /// Notes that a report reaches the node, which may name any entry up to `committed`.
     pub(crate) fn note_report(&mut self, node: NodeId, committed: EntryId) {
         self.nodes[machine_of(node)].reported = committed;
+    }
+
+    /// Notes the floor of a node. Only a replica that is empty or has lost entries has a reason to
+    /// put it above the last entry that the group has `committed`.
+    pub(crate) fn note_floor(&mut self, node: NodeId, state: &RaftState, committed: EntryId) {
+        let record = &mut self.nodes[machine_of(node)];
+        let is_empty = state.log().last() == EntryId::ZERO;
+        if state.floor().index <= committed.index || is_empty || record.has_forgotten {
+            record.floor = state.floor();
+        }
     }
 
     /// Notes that a connection of the node broke.
@@ -253,8 +265,8 @@ impl ElectionRules {
     /// forgotten promises refuses any log. A learner also asks for its entries up to its floor, and
     /// for those that a peer has reported as committed.
     fn may_refuse(&self, node: NodeId, candidate: EntryId, state: &RaftState) -> bool {
-        let guarded = state.floor().max(self.nodes[machine_of(node)].reported);
-        !state.has_voice() || candidate < guarded.min(state.log().last())
+        let NodeElections { floor, reported, .. } = self.nodes[machine_of(node)];
+        !state.has_voice() || candidate < floor.max(reported).min(state.log().last())
     }
 
     fn note(&mut self, message: &Message, before: Before, state: &RaftState, now: Time) {
