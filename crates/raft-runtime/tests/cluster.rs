@@ -263,7 +263,9 @@ async fn commands_without_a_leader_are_not_applied_and_leave_nothing_behind() {
         assert_ne!(result.unwrap_err().outcome(), Outcome::Applied);
     }
     let too_large = vec![b'x'; usize::try_from(config(1, 1).limits.command_bytes_max).unwrap() + 1];
-    let results = alone.propose_all([b"a\0b".to_vec(), too_large]).await;
+    // The node only sees the size if the large command reaches it before the timeout.
+    let patient = alone.with_timeout(Duration::from_secs(2));
+    let results = patient.propose_all([b"a\0b".to_vec(), too_large]).await;
     assert!(matches!(results[1], Err(WriteError::TooLarge { .. })), "{:?}", results[1]);
     // The future is dropped after its first poll.
     drop(tokio::time::timeout(Duration::ZERO, alone.propose_all(["a\0b", "c\0d"])).await);
